@@ -106,6 +106,7 @@ class HubRequest:
         self.request = request
         self.services = services
         self.caller = caller
+        self.read, self.write = services.database.read, services.database.write
         self.after_commit: Callable[[], None] | None = None  # called on the event loop
 
     def text(self, name: str) -> str:
@@ -212,12 +213,6 @@ class HubRequest:
         if self.after_commit is not None:
             self.after_commit()
         return result
-
-    async def read(self, work: Callable[[Connection], Result]) -> Result:
-        return await self.services.database.read(work)
-
-    async def write(self, work: Callable[[Connection], Result]) -> Result:
-        return await self.services.database.write(work)
 
 
 def find_status(error: SampanError) -> tuple[int, str]:

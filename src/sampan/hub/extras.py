@@ -15,12 +15,14 @@ from sampan.hub.accounts.two_factor import Codes, SecondStep
 from sampan.hub.api.calls import answer, authenticate
 from sampan.hub.api.openapi import describe
 from sampan.hub.api.routes import ENDPOINTS, HubApi
-from sampan.hub.automation_setup import make_automation, make_copies
+from sampan.hub.automation.builds.work import BuildTokens
+from sampan.hub.automation.service import Automation
+from sampan.hub.automation_setup import make_copies
 from sampan.hub.config import HubConfig
 from sampan.hub.contents.scanner import Watch
 from sampan.hub.repositories.figures import RECOUNT_EVERY_S
-from sampan.hub.resources import Ground
 from sampan.hub.services import HubServices
+from sampan.hub.v2.calls import RegistryParts
 from sampan.hub.web.routes import Site
 from sampan.lib.concurrency.tasks import TaskGroup, repeat
 
@@ -31,13 +33,17 @@ class HubExtras:
     """The parts of a hub besides the registry. Its methods belong to the event loop."""
 
     def __init__(
-        self, config: HubConfig, ground: Ground, guard: Guard, collect: Callable[[], Awaitable[str]]
+        self,
+        config: HubConfig,
+        parts: RegistryParts,
+        guard: Guard,
+        collect: Callable[[], Awaitable[str]],
     ) -> None:
         """Blocks. Raises InvalidArgument for settings that can't be used."""
-        log_ins, database = guard.log_ins, ground.database
+        log_ins, database = guard.log_ins, parts.database
         self._log_ins = log_ins
         self._watch = Watch(
-            database, ground.storage, known_faults=config.known_faults, root=config.root
+            database, parts.storage, known_faults=config.known_faults, root=config.root
         )
         self._copies = make_copies(config, database, guard.signer)
         codes = Codes(log_ins.sealer)
@@ -47,11 +53,11 @@ class HubExtras:
             logins=guard.logins,
             passwords=guard.passwords,
             signer=guard.signer,
-            storage=ground.storage,
-            automation=make_automation(config, database, ground.workers, guard.signer),
+            storage=parts.storage,
+            automation=Automation(config, database, parts.workers, BuildTokens(guard.signer)),
             collect_garbage=collect,
-            drop_uploads=ground.uploads.drop,
-            room=ground.room,
+            drop_uploads=parts.uploads.drop,
+            room=parts.room,
             public_url=config.public_url.rstrip("/"),
             root_path=str(config.root),
             sign_ups=SignUps(config.sign_up, per_hour=config.sign_ups_per_hour),

@@ -26,15 +26,8 @@ hub_keys = Table(
 PART = SchemaPart("keys", (hub_keys,))
 
 
-class OtherKey(Conflict):
-    def __init__(self, path: Path) -> None:
-        super().__init__(
-            f"{path} isn't the one of the other hubs on this database: copy theirs over it"
-        )
-
-
 def check_keys(database: HubDatabase, root: Path) -> None:
-    """Record the keys' fingerprints, or compare them with the recorded ones. Raises OtherKey."""
+    """Record the keys' fingerprints, or compare them with the recorded ones. Raises Conflict."""
 
     def work(connection: Connection) -> None:
         for name in (KEY_FILE, sealing.KEY_FILE):
@@ -43,6 +36,7 @@ def check_keys(database: HubDatabase, root: Path) -> None:
             connection.execute(make.on_conflict_do_nothing())
             known = select(hub_keys.c.fingerprint).filter_by(name=name)
             if connection.execute(known).scalar_one() != mine:
-                raise OtherKey(root / name)
+                others = "the other hubs on this database"
+                raise Conflict(f"{root / name} isn't the one of {others}: copy theirs over it")
 
     database.write_now(work)

@@ -8,13 +8,12 @@ from sqlalchemy import Connection
 
 from sampan.errors import InvalidArgument
 from sampan.hub.accounts.login_tables import LDAP, OIDC
-from sampan.hub.accounts.logins import PasswordDirectory
 from sampan.hub.accounts.users import Account
 from sampan.hub.automation.sealing import load_sealer
 from sampan.hub.company import people
 from sampan.hub.company.ldap_login import DirectoryDoor
 from sampan.hub.company.people import AdmissionRules
-from sampan.hub.company.settings import Ldap, Oidc, TeamRule
+from sampan.hub.company.settings import Oidc
 from sampan.hub.company.suspension import WARNED_DAYS, suspend_unseen, warn_unseen
 from sampan.hub.config import HubConfig
 from sampan.hub.db.engine import HubDatabase
@@ -46,11 +45,12 @@ class LogIns:
             self._outbox = Outbox(settings.mail)
         self.post = Post(LetterWriter(config.url), self._outbox)
         self.company = settings.oidc.title if settings.oidc else ""
-        self._door = make_door(settings.ldap, settings.teams, database) if settings.ldap else None
+        self.directory: DirectoryDoor | None = None
+        if ldap := settings.ldap:
+            from sampan.hub.company.directory import LdapDirectory
 
-    @property
-    def directory(self) -> PasswordDirectory | None:
-        return self._door
+            rules = AdmissionRules(LDAP, ldap.link, ldap.make_accounts, settings.teams)
+            self.directory = DirectoryDoor(LdapDirectory(ldap), rules, database)
 
     def make_views(self) -> "tuple[SiteRoute, ...]":
         """Return the routes for OpenID Connect, and give older linked logins the present issuer."""
@@ -60,9 +60,7 @@ class LogIns:
         from sampan.hub.web.views.company import CompanyPages
 
         renewer = self._make_renewer(oidc)
-        self._database.write_now(
-            lambda c: people.adopt_links(c, renewer.rules, _spell(oidc.former_issuer))
-        )
+        self._database.write_now(people.adopt_links, renewer.rules, _spell(oidc.former_issuer))
         return CompanyPages(renewer.provider, renewer.rules, self.sealer).routes()
 
     def _make_renewer(self, oidc: Oidc) -> "Renewer":
@@ -85,9 +83,9 @@ class LogIns:
         if oidc := self._settings.oidc:
             check = partial(self.check_unseen, workers, oidc)
             tasks.create_task(repeat(check, every_s=HOUR_S, complaint=complaint))
-        if (ldap := self._settings.ldap) and self._door is not None:
-            if self._door.directory.can_list:
-                look = partial(workers.run, self._door.look_around)
+        if (ldap := self._settings.ldap) and (door := self.directory):
+            if door.directory.can_list:
+                look = partial(workers.run, door.look_around)
                 every_s = ldap.check_minutes * 60.0
                 tasks.create_task(repeat(look, every_s=every_s, complaint=complaint))
             else:
@@ -116,14 +114,6 @@ class LogIns:
 def _spell(issuer: str) -> str:
     """Normalise an issuer's URL as linked logins store it."""
     return issuer.rstrip("/")[:ISSUER_MOST]
-
-
-def make_door(ldap: Ldap, teams: tuple[TeamRule, ...], database: HubDatabase) -> DirectoryDoor:
-    """Build the part that signs people in through the LDAP directory."""
-    from sampan.hub.company.directory import LdapDirectory
-
-    rules = AdmissionRules(LDAP, ldap.link, ldap.make_accounts, teams)
-    return DirectoryDoor(LdapDirectory(ldap), rules, database)
 
 
 def _check_address(config: HubConfig) -> None:

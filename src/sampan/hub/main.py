@@ -44,11 +44,6 @@ KEEP_ALIVE_S = 300.0  # between two requests; less than the limit for stalled cl
 RESOLVERS = 160  # threads: a name lookup that hangs mustn't delay other webhooks and sources
 
 
-class HubRootInUse(Conflict):
-    def __init__(self, root: Path) -> None:
-        super().__init__(f"another hub is running with the root {root}")
-
-
 def entry(words: list[str]) -> int:
     """Run the hub until a signal ends it. Returns the exit status."""
     try:
@@ -80,12 +75,12 @@ def _run(config: HubConfig) -> int:
 
 @contextmanager
 def _claim(root: Path) -> Iterator[None]:
-    """Lock the root against a second hub; the other commands need no lock. Raises RootInUse."""
+    """Lock the root against a second hub; the other commands need no lock. Raises Conflict."""
     descriptor = os.open(root / "hub.lock", os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
     try:
         fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
     except BlockingIOError:
-        raise HubRootInUse(root) from None
+        raise Conflict(f"another hub is running with the root {root}") from None
     else:
         yield
     finally:

@@ -22,6 +22,7 @@ from sampan.errors import SampanError, Unavailable
 from sampan.hub.accounts.schema import accounts
 from sampan.hub.db.engine import HubDatabase
 from sampan.hub.db.schema import blobs, manifests, repositories, tags
+from sampan.lib.dataclass import dataclass, field
 
 Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
 MayLook = Callable[[web.Request], Awaitable[bool]]
@@ -46,19 +47,17 @@ async def allow_everybody(_request: web.Request) -> bool:
     return True
 
 
+@dataclass(slots=True, eq=False, repr=False)
 class HubMetrics:
     """Counts requests, and serves /healthz and /metrics. Belongs to the event loop."""
 
-    def __init__(
-        self, database: HubDatabase, root: Path, may_look: MayLook = allow_everybody
-    ) -> None:
-        self._database = database
-        self._root = root
-        self.may_look = may_look
-        self._requests: Counter[tuple[str, str, int]] = Counter()
-        self._seconds: defaultdict[str, float] = defaultdict(float)
-        self._active = 0
-        self._started_s = time.time()
+    database: HubDatabase
+    root: Path
+    may_look: MayLook = allow_everybody
+    _requests: Counter[tuple[str, str, int]] = field(default_factory=Counter)
+    _seconds: defaultdict[str, float] = field(default_factory=lambda: defaultdict(float))
+    _active: int = 0
+    _started_s: float = field(default_factory=time.time)
 
     def add_to(self, router: web.UrlDispatcher) -> None:
         router.add_get("/healthz", self._show_health)
@@ -83,7 +82,7 @@ class HubMetrics:
 
     async def _show_health(self, _request: web.Request) -> web.Response:
         try:
-            await self._database.read(lambda connection: connection.execute(select(1)))
+            await self.database.read(lambda connection: connection.execute(select(1)))
         except Unavailable:
             return web.Response(status=503, text="the database can't be used\n")
         return web.Response(text="ok\n")
@@ -97,8 +96,8 @@ class HubMetrics:
         if not allowed:
             challenge = {"WWW-Authenticate": 'Basic realm="sampan hub"'}
             return web.Response(status=401, text="for administrators\n", headers=challenge)
-        figures = await self._database.read(_read_figures)
-        figures["sampan_hub_disk_free_bytes"] = shutil.disk_usage(self._root).free
+        figures = await self.database.read(_read_figures)
+        figures["sampan_hub_disk_free_bytes"] = shutil.disk_usage(self.root).free
         figures["sampan_hub_requests_active"] = self._active
         figures["sampan_hub_start_time_seconds"] = self._started_s
         text = "".join(self._format_lines(figures))

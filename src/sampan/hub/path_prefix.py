@@ -89,11 +89,6 @@ class Later(Elsewhere):
         return await super().resolve(request)
 
 
-class PathTaken(InvalidArgument):
-    def __init__(self, path: str) -> None:
-        super().__init__(f"--public-url: the hub has pages of its own below {path}")
-
-
 def put_below(path: str, html: str) -> str:
     """Put `path` before a page's links to its own site."""
     return _LINK.sub(rf"\1{path}/", html) if path else html
@@ -124,12 +119,12 @@ def serve_below(
 ) -> None:
     """Serve all `resources` below the path, too; call it after all routes are added.
 
-    Raises PathTaken if the hub has routes that begin like the path.
+    Raises InvalidArgument if the hub has routes that begin like the path.
     """
     first = path.split("/")[1]
     for resource in resources:
         if resource.canonical.split("/")[1] == first:
-            raise PathTaken(f"/{first}")
+            raise InvalidArgument(f"--public-url: the hub has pages of its own below /{first}")
     application.router.register_resource(_Below(path, application.router))
 
 

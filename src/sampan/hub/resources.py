@@ -1,4 +1,4 @@
-"""The resources that the registry, the pages and the background work of one hub share."""
+"""Make the storage and the garbage collector, for the hub and for `sampan hub gc`."""
 
 from pathlib import Path
 
@@ -8,23 +8,7 @@ from sampan.hub.db.locks import SweepLock
 from sampan.hub.storage.driver import StorageDriver
 from sampan.hub.storage.filesystem import FilesystemDriver
 from sampan.hub.storage.s3 import S3Driver
-from sampan.hub.v2.disk_reserve import DiskRoom
-from sampan.hub.v2.gc import Ages, HubGarbageCollector
-from sampan.hub.v2.pulls import PullCounts
-from sampan.hub.v2.uploads import BlobUploads
-from sampan.lib.concurrency.workers import Workers
-from sampan.lib.dataclass import dataclass
-
-
-@dataclass(frozen=True, slots=True)
-class Ground:
-    workers: Workers
-    database: HubDatabase
-    storage: StorageDriver
-    collector: HubGarbageCollector
-    pulls: PullCounts
-    uploads: BlobUploads
-    room: DiskRoom
+from sampan.hub.v2.gc import HubGarbageCollector
 
 
 def get_staging_folder(config: HubConfig) -> Path:
@@ -47,5 +31,7 @@ def make_collector(
         storage=storage,
         staging=get_staging_folder(config),
         sweep=SweepLock(config.root / "sweep.lock", database),
-        ages=Ages(config.lease_s, config.untagged_age_s, config.upload_age_s),
+        lease_s=config.lease_s,
+        untagged_s=config.untagged_age_s,
+        upload_s=config.upload_age_s,
     )

@@ -27,7 +27,8 @@ from sampan.hub.db.locks import JOBS, SweepLock, Turn, take_turns
 from sampan.hub.keys import check_keys
 from sampan.hub.metrics import HubMetrics
 from sampan.hub.path_prefix import Later
-from sampan.hub.resources import Ground, get_staging_folder, make_collector, open_storage
+from sampan.hub.resources import get_staging_folder, make_collector, open_storage
+from sampan.hub.storage.driver import StorageDriver
 from sampan.hub.storage.s3 import S3Driver
 from sampan.hub.tables import open_database
 from sampan.hub.tidying.tidier import Tidier
@@ -35,10 +36,10 @@ from sampan.hub.v2.access import Access, AllowAll
 from sampan.hub.v2.blobs import Blobs
 from sampan.hub.v2.calls import RegistryParts
 from sampan.hub.v2.disk_reserve import DiskRoom
-from sampan.hub.v2.gc import GarbageCounts
+from sampan.hub.v2.gc import GarbageCounts, HubGarbageCollector
 from sampan.hub.v2.pulls import FLUSH_EVERY_S, PullCounts
 from sampan.hub.v2.quotas import Quotas
-from sampan.hub.v2.routes import Registry
+from sampan.hub.v2.routes import add_registry
 from sampan.hub.v2.serving import BlobSender
 from sampan.hub.v2.uploads import BlobUploads
 from sampan.lib.concurrency.cleanup import run_shielded
@@ -74,7 +75,8 @@ class Hub:
     wait until `complete` has returned.
     """
 
-    _ground: Ground
+    _parts: RegistryParts
+    _collector: HubGarbageCollector
     _metrics: HubMetrics
     _tasks: TaskGroup
     _guard: Guard | None = None
@@ -114,32 +116,25 @@ class Hub:
         undo.callback(database.close)
         await workers.run(database.keep_spare)
         storage = await workers.run(open_storage, config)
-        collector = make_collector(config, database, storage)
-        pulls = PullCounts(database)
-        uploads = BlobUploads(
-            database=database,
-            staging=get_staging_folder(config),
-            workers=workers,
-            pieces=storage if config.shared and isinstance(storage, S3Driver) else None,
-        )
+        self._collector = make_collector(config, database, storage)
         self._metrics = HubMetrics(database, config.root)
         self.application.middlewares.append(self._metrics.count)
-        room = DiskRoom(config.root)
-        ground = self._ground = Ground(workers, database, storage, collector, pulls, uploads, room)
         if config.upstreams:
             mirror = await workers.run(_make_mirror, config, database, workers)
             self.application.middlewares.append((await undo.enter_async_context(mirror)).middleware)
         if config.accounts:
-            self._guard = await workers.run(Guard.make, config, database)
+            self._guard = await workers.run(Guard, config, database)
             self.application.add_routes(self._guard.tokens.routes())
             if config.shared:
                 await workers.run(check_keys, database, config.root)
-        Registry(self._make_parts(self._choose_access(), ground)).add_to(self.application)
+        self._parts = self._make_parts(database, storage, workers)
+        add_registry(self.application.router, self._parts)
         self.application.router.register_resource(self._later)
+        pulls = self._parts.pulls
         undo.push_async_callback(run_shielded, pulls.flush, what="pull counts")
         self._tasks = await undo.enter_async_context(tasks_beside())
-        undo.callback(collector.stop)
-        self._tasks.create_task(self._relieve(ground))
+        undo.callback(self._collector.stop)
+        self._tasks.create_task(self._relieve())
         self._tasks.create_task(give_back_memory(workers))
         flush = partial(repeat, pulls.flush, every_s=FLUSH_EVERY_S, first_after_s=FLUSH_EVERY_S)
         self._tasks.create_task(flush(complaint="pull counts not written"))
@@ -150,7 +145,7 @@ class Hub:
             return
         router, rest = self._later.routes, None
         if self._guard is not None:
-            rest = await self._ground.workers.run(self._make_rest, self._guard)
+            rest = await self._parts.workers.run(self._make_rest, self._guard)
             self.extras, self._metrics.may_look = rest, rest.may_look
         self._metrics.add_to(router)
         if rest is not None:
@@ -169,26 +164,26 @@ class Hub:
         from sampan.hub.extras import HubExtras  # half of the modules, as that says
 
         async def collect() -> str:
-            found = await self._ground.workers.run(self._tidy, self._ground)
+            found = await self._parts.workers.run(self._tidy)
             return f"Removed {found.blobs} blobs ({found.size_bytes} bytes)."
 
-        return HubExtras(self._config, self._ground, guard, collect)
+        return HubExtras(self._config, self._parts, guard, collect)
 
     def _start_jobs(self, rest: "HubExtras | None") -> None:
         """Start the background jobs; of several hubs on one database only one runs them."""
-        ground = self._ground
+        database, workers = self._parts.database, self._parts.workers
 
         def start(group: TaskGroup) -> None:
-            group.create_task(self._collect(ground))
+            group.create_task(self._collect())
             if rest is not None:
                 rest.start_jobs(group)
 
         if not self._config.shared:
             start(self._tasks)
             return
-        clear = partial(ground.workers.run, ground.collector.clear_staged)
+        clear = partial(workers.run, self._collector.clear_staged)
         self._tasks.create_task(repeat(clear, every_s=HOUR_S, complaint="old uploads not removed"))
-        self._tasks.create_task(take_turns(Turn(ground.database, JOBS), ground.workers, start))
+        self._tasks.create_task(take_turns(Turn(database, JOBS), workers, start))
 
     def _choose_access(self) -> Access:
         """Return the accounts' access control, or, with a warning, one that allows everything."""
@@ -197,53 +192,56 @@ class Hub:
         log.warning(fields("no accounts: whoever connects may do everything"))
         return AllowAll()
 
-    def _make_parts(self, access: Access, ground: Ground) -> RegistryParts:
-        config, database, workers = self._config, ground.database, ground.workers
+    def _make_parts(
+        self, database: HubDatabase, storage: StorageDriver, workers: Workers
+    ) -> RegistryParts:
+        config, staging = self._config, get_staging_folder(self._config)
         sweep = SweepLock(config.root / "sweep.lock", database)
+        pieces = storage if config.shared and isinstance(storage, S3Driver) else None
         return RegistryParts(
-            access=access,
+            access=self._choose_access(),
             database=database,
-            storage=ground.storage,
+            storage=storage,
             workers=workers,
             blobs=Blobs(
                 database=database,
-                storage=ground.storage,
+                storage=storage,
                 sweep=sweep,
                 workers=workers,
                 lease_s=config.lease_s,
             ),
-            uploads=ground.uploads,
-            sender=BlobSender(ground.storage, workers, redirects=config.s3_redirect),
-            pulls=ground.pulls,
-            quotas=Quotas(database=database, staging=get_staging_folder(config), plan=config.plan),
-            room=ground.room,
+            uploads=BlobUploads(database=database, staging=staging, workers=workers, pieces=pieces),
+            sender=BlobSender(storage, workers, redirects=config.s3_redirect),
+            pulls=PullCounts(database),
+            quotas=Quotas(database=database, staging=staging, plan=config.plan),
+            room=DiskRoom(config.root),
             private_by_default=config.private_by_default,
             lease_s=config.lease_s,
         )
 
-    async def _relieve(self, ground: Ground) -> None:
+    async def _relieve(self) -> None:
         """Collect released content each minute while the disk is short."""
 
         def look() -> None:
-            if ground.room.is_short():
-                ground.collector.relieve()
+            if self._parts.room.is_short():
+                self._collector.relieve()
 
         await repeat(
-            partial(ground.workers.run, look),
+            partial(self._parts.workers.run, look),
             every_s=RELIEF_S,
             first_after_s=RELIEF_S,
             complaint="no room made on the disk",
         )
 
-    def _tidy(self, ground: Ground) -> GarbageCounts:
+    def _tidy(self) -> GarbageCounts:
         """Prune the audit log, apply retention rules, then collect garbage."""
         if age_s := self._config.audit_age_s:
             before_ns = time.time_ns() - age_s * 10**9
-            ground.database.write_now(lambda connection: prune(connection, before_ns))
-        Tidier(ground.database, self._config.plan).apply()
-        return ground.collector.collect()
+            self._parts.database.write_now(prune, before_ns)
+        Tidier(self._parts.database, self._config.plan).apply()
+        return self._collector.collect()
 
-    async def _collect(self, ground: Ground) -> None:
+    async def _collect(self) -> None:
         """Call `_tidy` at intervals, first after a random share of one, so that restarts don't pile
         up.
         """
@@ -251,7 +249,7 @@ class Hub:
         if not interval_s:
             return
         await repeat(
-            partial(ground.workers.run, self._tidy, ground),
+            partial(self._parts.workers.run, self._tidy),
             every_s=interval_s,
             first_after_s=interval_s * random.uniform(0.1, 1.0),  # noqa: S311 - no secret
             complaint="garbage collection failed",

@@ -53,11 +53,6 @@ class ManifestCorrupt(DataLoss):
         super().__init__(f"manifest verification failed for digest {digest}")
 
 
-class NotAnImage(Unsupported):
-    def __init__(self, *, media_type: str) -> None:
-        super().__init__(f"unsupported media type {media_type}: it isn't a container image")
-
-
 @dataclass(frozen=True, slots=True)
 class ManifestBlob:
     """A manifest's exact bytes with their description."""
@@ -183,8 +178,8 @@ async def _select(
         entry = select(document, platform or host_platform())
         blob = await fetch_manifest(repository, entry.digest, expected=entry)
         document = _parse(blob)
-    if document.config.mediaType not in mediatypes.CONFIGS | mediatypes.OLD_CONFIGS:
-        raise NotAnImage(media_type=document.config.mediaType)
+    if (kind := document.config.mediaType) not in mediatypes.CONFIGS | mediatypes.OLD_CONFIGS:
+        raise Unsupported(f"unsupported media type {kind}: it isn't a container image")
     return ResolvedManifest(reference, repository, top, blob, document)
 
 

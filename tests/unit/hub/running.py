@@ -253,7 +253,7 @@ class HubThread(Service, RegistryClient, Transactions):
         self.loop, self._stop = asyncio.get_running_loop(), asyncio.Event()
         async with Hub(self.config) as hub:
             await hub.complete()
-            self.parts, self.services = hub._ground, hub.extras and hub.extras.services
+            self.parts, self.services = hub._parts, hub.extras and hub.extras.services
             self.database, self.storage = self.parts.database, self.parts.storage
             runner = web.AppRunner(hub.application, access_log=None, auto_decompress=False)
             await runner.setup()
@@ -276,7 +276,7 @@ class RunningRegistry(HubThread):
     def collector(self, clock_ns, untagged_s=LEASE_S):
         config = replace(self.config, untagged_age_s=untagged_s, upload_age_s=LEASE_S)
         found = make_collector(config, self.database, self.storage)
-        found._clock_ns = clock_ns
+        found.clock_ns = clock_ns
         return found
 
     def collect(self, leases: float, **ages):

@@ -8,34 +8,24 @@ whoever finds one that ends can't keep the door open. For the same reason those 
 revoked and switched off with it; they are switched on one by one.
 """
 
+import time
 import uuid
 from collections.abc import Sequence
 from typing import Any
 
-from sqlalchemy import (
-    ColumnElement,
-    Connection,
-    Row,
-    Select,
-    delete,
-    insert,
-    select,
-    update,
-)
+from sqlalchemy import ColumnElement, Connection, Row, Select, delete, insert, select, update
 
 from sampan.errors import Denied, NotFound
 from sampan.hub.accounts.limits import RepositoryLimit, load, make_limits, store
 from sampan.hub.accounts.names import BadName
-from sampan.hub.accounts.passwords import hash_secret, make_access_token
+from sampan.hub.accounts.passwords import TOKEN_PREFIX, hash_secret, make_secret
 from sampan.hub.accounts.permissions import TokenScope
 from sampan.hub.accounts.schema import access_tokens
-from sampan.hub.accounts.users import get_now_ns
 from sampan.hub.audit.entries import note
 from sampan.hub.db.rows import count_rows, get_namespace_name, make_record
 from sampan.lib.dataclass import dataclass
 
 LABEL_MOST = 100
-USED_STEP_NS = 60 * 10**9  # "last used" is exact to a minute: not a write for every request
 
 
 @dataclass(frozen=True, slots=True)
@@ -85,14 +75,14 @@ def create(
     these paths, which may contain *. Raises BadName, BeyondCeiling, TokenNotFound.
     """
     label = check_label(label)
-    now = get_now_ns()
+    now = time.time_ns()
     if ceiling:
         maker = get(connection, account_id, ceiling)
         expires_ns = maker.expires_ns if expires_ns is None else expires_ns
         _check_ceiling(maker, scope, expires_ns)
     if expires_ns is not None and expires_ns <= now:
         raise BadName("expires_at", "the token would have expired already")
-    value = make_access_token()
+    value = make_secret(TOKEN_PREFIX)
     token_id = str(uuid.uuid4())
     connection.execute(
         insert(access_tokens).values(
@@ -148,7 +138,7 @@ def list_tokens(
     columns = access_tokens.c
     mine = select(access_tokens).filter_by(account_id=account_id)
     page = mine.order_by(columns.created_ns.desc(), columns.id).limit(limit).offset(offset)
-    unexpired = columns.expires_ns.is_(None) | (columns.expires_ns > get_now_ns())
+    unexpired = columns.expires_ns.is_(None) | (columns.expires_ns > time.time_ns())
     found = [_make_token(row) for row in connection.execute(page)]
     usable = mine.where(columns.is_active, unexpired)
     return found, count_rows(connection, mine), count_rows(connection, usable)
@@ -209,30 +199,12 @@ def find(connection: Connection, value: str) -> AccessToken | None:
     return _find(connection, access_tokens.c.fingerprint == hash_secret(value))
 
 
-def find_valid(connection: Connection, value: str) -> AccessToken | None:
-    """Find the token with this value, unless it is expired or switched off."""
-    return _check_valid(find(connection, value))
-
-
-def find_valid_id(connection: Connection, token_id: str) -> AccessToken | None:
-    """Return the token with this id if it is active and unexpired, else None."""
-    return _check_valid(_find(connection, access_tokens.c.id == token_id))
+def find_valid(connection: Connection, value: str, token_id: str) -> AccessToken | None:
+    """Find the token with this value, or else id, unless it is expired or switched off."""
+    token = find(connection, value) if value else _find(connection, access_tokens.c.id == token_id)
+    return token if token and token.is_active and not token.expired(time.time_ns()) else None
 
 
 def _find(connection: Connection, wanted: ColumnElement[bool]) -> AccessToken | None:
     row = connection.execute(select(access_tokens).where(wanted)).first()
     return _make_token(row) if row is not None else None
-
-
-def _check_valid(token: AccessToken | None) -> AccessToken | None:
-    """Return the token if it is active and unexpired, else None."""
-    return token if token and token.is_active and not token.expired(get_now_ns()) else None
-
-
-def note_use(connection: Connection, token_id: str) -> None:
-    """Record that the token was used now, at most once a minute."""
-    old = access_tokens.c.used_ns.is_(None) | (
-        access_tokens.c.used_ns < get_now_ns() - USED_STEP_NS
-    )
-    mine = (access_tokens.c.id == token_id) & old
-    connection.execute(update(access_tokens).where(mine).values(used_ns=get_now_ns()))

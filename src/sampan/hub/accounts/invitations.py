@@ -5,6 +5,7 @@ where nobody may sign up otherwise. An invitation holds only while its inviter c
 once they left or lost their role, nor once the access token is over that asked for it.
 """
 
+import time
 import uuid
 from collections.abc import Sequence
 
@@ -18,7 +19,7 @@ from sampan.hub.accounts.names import BadName, check_email
 from sampan.hub.accounts.organisations import Organisation
 from sampan.hub.accounts.permissions import OrgRole
 from sampan.hub.accounts.token_callers import find_caller
-from sampan.hub.accounts.users import Account, Principal, get_now_ns
+from sampan.hub.accounts.users import Account, Principal
 from sampan.hub.audit.entries import note
 from sampan.hub.audit.senders import get_sender
 from sampan.hub.db.rows import get_record, make_record
@@ -39,13 +40,6 @@ class InvitationNotFound(NotFound):
         super().__init__("no such invitation")
 
 
-class InviterGone(NotFound):
-    def __init__(self, inviter: str) -> None:
-        super().__init__(
-            f"this invitation is over, since {inviter} may no longer invite: ask for a new one"
-        )
-
-
 def invite(
     connection: Connection,
     email: str,
@@ -55,7 +49,7 @@ def invite(
     team: str = "",
 ) -> str:
     """Create an invitation, replacing an older one, and return the secret of its link. Raises
-    BadName, TeamNotFound.
+    BadName, NotFound.
     """
     if not check_email(email):
         raise BadName("email", "an e-mail address is needed")
@@ -129,7 +123,7 @@ def list_invitations(
         .where(
             login_links.c.kind == INVITATION,
             login_links.c.organisation_id.is_not_distinct_from(wanted),
-            login_links.c.expires_ns > get_now_ns(),
+            login_links.c.expires_ns > time.time_ns(),
         )
         .order_by(login_links.c.created_ns.desc())
     )
@@ -162,16 +156,19 @@ def withdraw(connection: Connection, invitation_id: str, organisation: Organisat
 
 
 def find(connection: Connection, secret: str) -> Invited:
-    """Return the valid invitation with this secret. Raises LinkOver, InviterGone."""
+    """Return the valid invitation with this secret. Raises LinkOver, NotFound."""
     found = _add_organisation(connection, links.find(connection, INVITATION, secret))
     if not _is_valid(connection, found.link, found.organisation):
-        raise InviterGone(found.link.inviter)
+        raise NotFound(
+            f"this invitation is over, since {found.link.inviter} may no longer invite: "
+            "ask for a new one"
+        )
     return found
 
 
 def accept(connection: Connection, secret: str, account: Account) -> str:
     """Use up the invitation, add the account to its organisation and team, and return the
-    organisation's name. Raises LinkOver, InviterGone.
+    organisation's name. Raises LinkOver, NotFound.
     """
     found = find(connection, secret)
     links.remove(connection, INVITATION, secret)

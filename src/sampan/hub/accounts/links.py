@@ -7,14 +7,15 @@
 An account's links end when its e-mail address changes, a password link also with the password.
 """
 
+import time
 import uuid
 
 from sqlalchemy import Connection, delete, insert, select, update
 
 from sampan.errors import NotFound
 from sampan.hub.accounts.login_tables import confirmed_addresses, login_links
-from sampan.hub.accounts.passwords import hash_secret, make_session_id
-from sampan.hub.accounts.users import Account, find_by_id, get_now_ns, set_password
+from sampan.hub.accounts.passwords import hash_secret, make_secret
+from sampan.hub.accounts.users import Account, find_by_id, set_password
 from sampan.hub.audit.entries import note
 from sampan.hub.audit.senders import Asker, get_sender
 from sampan.hub.db.rows import get_record
@@ -46,19 +47,26 @@ class LinkOver(NotFound):
 
 def create(connection: Connection, kind: str, **values: object) -> str:
     """Create a link and return its secret. Also deletes expired links."""
-    now, secret = get_now_ns(), make_session_id()
-    connection.execute(delete(login_links).where(login_links.c.expires_ns <= now))
-    connection.execute(
-        insert(login_links).values(
-            id=str(uuid.uuid4()),
-            fingerprint=hash_secret(secret),
-            kind=kind,
-            created_ns=now,
-            expires_ns=now + LIFE_S[kind] * 10**9,
-            **values,
-        )
-    )
+    secret = make_secret()
+    connection.execute(delete(login_links).where(login_links.c.expires_ns <= time.time_ns()))
+    values |= {"id": str(uuid.uuid4()), "kind": kind, **_describe_secret(secret, kind)}
+    connection.execute(insert(login_links).values(values))
     return secret
+
+
+def renew(connection: Connection, link: OneTimeLink, **values: object) -> str:
+    """Give the link a new secret, expiry and `values`, and return the secret."""
+    secret = make_secret()
+    values |= _describe_secret(secret, link.kind)
+    connection.execute(update(login_links).filter_by(id=link.id).values(values))
+    return secret
+
+
+def _describe_secret(secret: str, kind: str) -> dict[str, object]:
+    """Return the columns of a link whose secret is valid from now on."""
+    now = time.time_ns()
+    ends = now + LIFE_S[kind] * 10**9
+    return {"fingerprint": hash_secret(secret), "created_ns": now, "expires_ns": ends}
 
 
 def create_for(connection: Connection, kind: str, account: Account) -> str:
@@ -68,26 +76,10 @@ def create_for(connection: Connection, kind: str, account: Account) -> str:
     return create(connection, kind, **values)
 
 
-def renew(connection: Connection, link: OneTimeLink, **values: object) -> str:
-    """Give the link a new secret, expiry and `values`, and return the secret."""
-    now, secret = get_now_ns(), make_session_id()
-    connection.execute(
-        update(login_links)
-        .filter_by(id=link.id)
-        .values(
-            fingerprint=hash_secret(secret),
-            created_ns=now,
-            expires_ns=now + LIFE_S[link.kind] * 10**9,
-            **values,
-        )
-    )
-    return secret
-
-
 def find(connection: Connection, kind: str, secret: str) -> OneTimeLink:
     """Raises LinkOver."""
     wanted = (login_links.c.fingerprint == hash_secret(secret)) & (login_links.c.kind == kind)
-    query = select(login_links).where(wanted, login_links.c.expires_ns > get_now_ns())
+    query = select(login_links).where(wanted, login_links.c.expires_ns > time.time_ns())
     return get_record(connection, OneTimeLink, query, LinkOver)
 
 

@@ -12,7 +12,6 @@ from sqlalchemy import (
     BigInteger,
     Boolean,
     Column,
-    Connection,
     Index,
     String,
     Table,
@@ -21,6 +20,7 @@ from sqlalchemy import (
     false,
 )
 
+from sampan.hub.db.migrations import make_step
 from sampan.hub.db.schema import make_reference, metadata
 
 LDAP, OIDC = "ldap", "oidc"  # providers
@@ -89,7 +89,7 @@ login_links = Table(
 TABLES = (confirmed_addresses, second_factors, recovery_codes, outside_logins, login_links)
 
 _ACCOUNT = "BIGINT NOT NULL REFERENCES accounts (id) ON DELETE CASCADE"
-_STATEMENTS = (
+ADD_LOGINS = make_step(
     "ALTER TABLE organisations ADD COLUMN needs_codes BOOLEAN DEFAULT false NOT NULL",
     (
         f"CREATE TABLE confirmed_addresses (account_id {_ACCOUNT} PRIMARY KEY, "
@@ -125,8 +125,8 @@ _STATEMENTS = (
     "CREATE INDEX login_links_by_organisation ON login_links (organisation_id)",
 )
 
-
-_WITH_ISSUERS = (
+# the issuer becomes part of a linked login's key; people.adopt_links fills it in
+ADD_ISSUERS = make_step(
     "DROP INDEX outside_logins_by_account",
     "ALTER TABLE outside_logins RENAME TO former_outside_logins",
     (
@@ -144,15 +144,3 @@ _WITH_ISSUERS = (
     "CREATE INDEX outside_logins_by_account ON outside_logins (account_id)",
     "ALTER TABLE sessions ADD COLUMN company_session VARCHAR(64)",
 )
-
-
-def add_logins(connection: Connection) -> None:
-    """Migrate: add the tables of links, two-factor codes and single sign-on."""
-    for statement in _STATEMENTS:
-        connection.exec_driver_sql(statement)
-
-
-def add_issuers(connection: Connection) -> None:
-    """Migrate: make the issuer part of a linked login's key; people.adopt_links fills it in."""
-    for statement in _WITH_ISSUERS:
-        connection.exec_driver_sql(statement)

@@ -29,12 +29,11 @@ from sampan.hub.accounts.passwords import ORGANISATION_PREFIX, TOKEN_PREFIX, Pas
 from sampan.hub.accounts.signing import BadSignedToken, Claims, Signer
 from sampan.hub.accounts.throttle import Throttle
 from sampan.hub.accounts.token_callers import explain_refusal, find_caller, note_use
-from sampan.hub.accounts.two_factor import CodeNeeded
 from sampan.hub.accounts.users import Account, Principal
 from sampan.hub.audit.entries import note
 from sampan.hub.audit.senders import Asker, get_sender
 from sampan.hub.db.engine import HubDatabase
-from sampan.lib.dataclass import dataclass
+from sampan.lib.dataclass import dataclass, field
 
 REMEMBERED_S = 60.0
 REMEMBERED = 1000
@@ -67,39 +66,32 @@ class PasswordDirectory(Protocol):
         """Return the account if the password is right. Raises Unavailable, Unauthenticated."""
 
 
+@dataclass(slots=True, eq=False, repr=False, kw_only=True)
 class Authenticator:
     """Checks credentials and issues sessions and tokens. Blocking and thread-safe."""
 
-    def __init__(
-        self,
-        *,
-        database: HubDatabase,
-        passwords: Passwords,
-        throttle: Throttle,
-        signer: Signer,
-        directory: PasswordDirectory | None = None,
-        url: str = "",
-        clock: Callable[[], float] = time.monotonic,
-    ) -> None:
-        self._database = database
-        self._passwords = passwords
-        self._throttle = throttle
-        self._signer = signer
-        self._directory = directory
-        self._url = url
-        self._clock = clock
-        self._key = secrets.token_bytes(32)
-        self._right: OrderedDict[bytes, float] = OrderedDict()
-        self._lock = threading.Lock()
-        self._turns: WeakValueDictionary[str, threading.Lock] = WeakValueDictionary()  # by name
+    database: HubDatabase
+    passwords: Passwords
+    throttle: Throttle
+    signer: Signer
+    directory: PasswordDirectory | None = None
+    url: str = ""
+    clock: Callable[[], float] = time.monotonic
+    _key: bytes = field(default_factory=lambda: secrets.token_bytes(32))
+    _right: OrderedDict[bytes, float] = field(default_factory=OrderedDict)
+    _lock: threading.Lock = field(default_factory=threading.Lock)
+    _turns: WeakValueDictionary[str, threading.Lock] = field(default_factory=WeakValueDictionary)
 
     def check(self, attempt: LoginAttempt) -> Principal:
         """Return the caller for a password or an access token; refuse the password of an account
-        with two-factor codes. Raises WrongCredentials, TooManyAttempts, CodeNeeded.
+        with two-factor codes. Raises WrongCredentials, TooManyAttempts, Unauthenticated.
         """
         caller = self.check_first(attempt)
         if caller.scope is None and _get_account(caller).has_codes:
-            raise CodeNeeded
+            raise Unauthenticated(
+                "this account has two-factor codes: "
+                "use an access token in the place of the password"
+            )
         return caller
 
     def check_first(self, attempt: LoginAttempt) -> Principal:
@@ -123,25 +115,25 @@ class Authenticator:
         with turn:
             if found is not None and found.is_active and self._is_remembered(mark):
                 return Principal(found)  # whoever had the turn before came with the same secret
-            self._throttle.check(name, attempt.address)
+            self.throttle.check(name, attempt.address)
             found = self._let_in(found, name, attempt.secret)
             if found is None:
-                self._throttle.failed(name, attempt.address)
+                self.throttle.failed(name, attempt.address)
                 self._note_failure(name, attempt.address)
                 raise WrongCredentials
-            self._throttle.succeeded(name)
+            self.throttle.succeeded(name)
             self._remember(mark)
         return Principal(found)
 
     def _note_failure(self, name: str, address: str) -> None:
         """Write a failed login, with its client's address, to the audit log."""
         failed, asker = "user.login.failed", Asker(address)
-        self._database.write_now(lambda c: note(c, failed, name or "?", by=asker))
+        self.database.write_now(note, failed, name or "?", by=asker)
 
     def _explain(self, name: str, attempt: LoginAttempt) -> str:
         """Return the explanation for a refused login attempt."""
-        url = self._url or attempt.url
-        return self._database.read_now(lambda c: explain_refusal(c, name, attempt.secret, url))
+        url = self.url or attempt.url
+        return self.database.read_now(explain_refusal, name, attempt.secret, url)
 
     def check_password(self, attempt: LoginAttempt) -> Account:
         """Like `check_first`, but refuse access tokens."""
@@ -160,30 +152,30 @@ class Authenticator:
             )
             return sessions.open_session(connection, account, company_session)
 
-        return self._database.write_now(work)
+        return self.database.write_now(work)
 
     def note_login(self, caller: Principal) -> None:
         """Write a program's login (API, `docker login`) to the audit log."""
         asker = Asker(get_sender().address, caller.name, caller.token_id)
-        self._database.write_now(lambda c: note(c, "user.login", caller.name, by=asker))
+        self.database.write_now(note, "user.login", caller.name, by=asker)
 
     def by_api_token(self, token: str) -> Principal:
-        """Raises BadToken."""
-        return self._find_by_claims(self._signer.check_api(token))
+        """Raises BadSignedToken."""
+        return self._find_by_claims(self.signer.check_api(token))
 
     def by_refresh_token(self, token: str) -> Principal:
-        """Raises BadToken."""
-        return self._find_by_claims(self._signer.check_refresh(token))
+        """Raises BadSignedToken."""
+        return self._find_by_claims(self.signer.check_refresh(token))
 
     def api_token(self, caller: Principal) -> str:
         """Issue a signed API token for the caller's account and scope."""
         account = _get_account(caller)
-        return self._signer.api_token(account.name, scope=caller.scope, stamp=caller.stamp)
+        return self.signer.api_token(account.name, scope=caller.scope, stamp=caller.stamp)
 
     def refresh_token(self, caller: Principal) -> str:
         """Issue a signed refresh token for the caller's account and scope."""
         account = _get_account(caller)
-        return self._signer.refresh_token(account.name, scope=caller.scope, stamp=caller.stamp)
+        return self.signer.refresh_token(account.name, scope=caller.scope, stamp=caller.stamp)
 
     def _find_by_claims(self, claims: Claims) -> Principal:
         """Return the caller behind a signed token's claims; raise if it was revoked."""
@@ -199,25 +191,23 @@ class Authenticator:
                 raise BadSignedToken("revoked")
             return caller
 
-        return self._database.read_now(look)
+        return self.database.read_now(look)
 
     def _resolve_name(self, given: str) -> str:
         """Return the account name for what was typed: a name or an e-mail address."""
         if "@" not in given:
             return given
-        found = self._database.read_now(lambda connection: users.find_by_email(connection, given))
+        found = self.database.read_now(users.find_by_email, given)
         return found.name if found else given
 
     def _find(self, name: str) -> Account | None:
-        return self._database.read_now(lambda connection: users.find(connection, name))
+        return self.database.read_now(users.find, name)
 
     def _find_by_token(self, name: str, secret: str) -> Principal | None:
         """Return the caller behind an access token, noting its use now and then."""
-        found = self._database.read_now(
-            lambda connection: find_caller(connection, name, secret=secret)
-        )
+        found = self.database.read_now(find_caller, name, secret=secret)
         if found is not None and self._is_due(found.token_id):
-            self._database.write_now(lambda connection: note_use(connection, found))
+            self.database.write_now(note_use, found)
         return found
 
     def _is_due(self, token: str) -> bool:
@@ -231,22 +221,20 @@ class Authenticator:
     def _verify_password(self, account: Account | None, password: str) -> bool:
         """Return whether the password is right and the account active; renew an old hash."""
         hashed = account.password_hash if account else None
-        if not self._passwords.verify(hashed, password) or account is None or hashed is None:
+        if not self.passwords.verify(hashed, password) or account is None or hashed is None:
             return False
-        if self._passwords.outdated(hashed):
-            better = self._passwords.hash(password)
-            self._database.write_now(
-                lambda connection: users.rehash(connection, account.id, better)
-            )
+        if self.passwords.outdated(hashed):
+            better = self.passwords.hash(password)
+            self.database.write_now(users.set_hash, account.id, better)
         return account.is_active
 
     def _let_in(self, account: Account | None, name: str, password: str) -> Account | None:
         """Return the account if the hub or the directory accepts the password."""
         if not (account and account.by_ldap) and self._verify_password(account, password):
             return account
-        if self._directory is None or not self._directory.is_for(account):
+        if self.directory is None or not self.directory.is_for(account):
             return None
-        return self._directory.check(name, password)
+        return self.directory.check(name, password)
 
     def _mark(self, *parts: str) -> bytes:
         """Hash the parts with this process's random key."""
@@ -256,12 +244,12 @@ class Authenticator:
         """Tell whether credentials with this fingerprint were verified a short while ago."""
         with self._lock:
             until_s = self._right.get(mark)
-            return until_s is not None and until_s > self._clock()
+            return until_s is not None and until_s > self.clock()
 
     def _remember(self, mark: bytes) -> None:
         """Cache the fingerprint of verified credentials for a short while."""
         with self._lock:
-            self._right[mark] = self._clock() + REMEMBERED_S
+            self._right[mark] = self.clock() + REMEMBERED_S
             while len(self._right) > REMEMBERED:
                 self._right.popitem(last=False)
 

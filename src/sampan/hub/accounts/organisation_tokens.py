@@ -6,6 +6,7 @@ members and is no account. Its automated builds come in by a token of the hub's 
 nobody has in hand and no table holds.
 """
 
+import time
 import uuid
 from collections.abc import Sequence
 from typing import Any
@@ -17,17 +18,16 @@ from sampan.hub.accounts.access_tokens import TokenNotFound, check_label
 from sampan.hub.accounts.limits import RepositoryLimit
 from sampan.hub.accounts.names import BadName
 from sampan.hub.accounts.organisations import Organisation
-from sampan.hub.accounts.passwords import hash_secret, make_organisation_token
+from sampan.hub.accounts.passwords import ORGANISATION_PREFIX, hash_secret, make_secret
 from sampan.hub.accounts.permissions import TokenScope
 from sampan.hub.accounts.schema import organisation_tokens as rows
-from sampan.hub.accounts.users import Account, Principal, get_now_ns
+from sampan.hub.accounts.users import Account, Principal
 from sampan.hub.audit.entries import note
 from sampan.hub.audit.senders import get_sender
 from sampan.hub.db.rows import count_rows, make_record
 from sampan.hub.db.schema import ORGANISATION, namespaces
 from sampan.lib.dataclass import dataclass
 
-USED_STEP_NS = 60 * 10**9
 OWN = "builds"  # in the place of a token's id: only what the hub has signed can say it
 
 
@@ -64,9 +64,9 @@ def create(
     """Create a token and return it with its value, which can't be read again. Raises BadName."""
     label = check_label(label)
     _check(organisation, given)
-    if expires_ns is not None and expires_ns <= get_now_ns():
+    if expires_ns is not None and expires_ns <= time.time_ns():
         raise BadName("expires_at", "the token would have expired already")
-    value, token_id = make_organisation_token(), str(uuid.uuid4())
+    value, token_id = make_secret(ORGANISATION_PREFIX), str(uuid.uuid4())
     connection.execute(
         insert(rows).values(
             id=token_id,
@@ -76,7 +76,7 @@ def create(
             creator=get_sender().name,
             fingerprint=hash_secret(value),
             limits=limits.store(given),
-            created_ns=get_now_ns(),
+            created_ns=time.time_ns(),
             expires_ns=expires_ns,
         )
     )
@@ -149,7 +149,7 @@ def find_caller(
     if row is None or row.organisation != name:
         return None
     token = _make_token(row)
-    if not token.is_active or token.expired(get_now_ns()):
+    if not token.is_active or token.expired(time.time_ns()):
         return None
     return _make_caller(token.organisation_id, name, token.created_ns, token.id, token.limits)
 
@@ -191,10 +191,3 @@ def _make_caller(
     return Principal(
         account, limits.find_largest_scope(given), token_id, given, is_organisation=True
     )
-
-
-def note_use(connection: Connection, token_id: str) -> None:
-    """Record that the token was used now, at most once a minute."""
-    now = get_now_ns()
-    old = rows.c.used_ns.is_(None) | (rows.c.used_ns < now - USED_STEP_NS)
-    connection.execute(update(rows).where(rows.c.id == token_id, old).values(used_ns=now))

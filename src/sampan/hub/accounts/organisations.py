@@ -60,11 +60,6 @@ class OrganisationNotFound(NotFound):
         super().__init__(f"no such organisation: {name}")
 
 
-class NotAnOwner(Denied):
-    def __init__(self, organisation: str) -> None:
-        super().__init__(f"only owners of {organisation} may do that")
-
-
 class CodesNeeded(Denied):
     def __init__(self, organisation: str) -> None:
         super().__init__(
@@ -87,7 +82,7 @@ def _select_organisations() -> Select[Any]:
 def create(
     connection: Connection, name: str, *, owner: Account, full_name: str = ""
 ) -> Organisation:
-    """Raises BadName, NameTaken."""
+    """Raises BadName, NamespaceTaken."""
     namespace_id = claim_name(connection, name, ORGANISATION)
     connection.execute(
         insert(organisations).values(
@@ -123,7 +118,7 @@ def enter(
     owns it.
 
     Administrators of the hub count as owners. Raises OrganisationNotFound for all but members,
-    NotAnOwner (with `as_owner`), CodesNeeded.
+    Denied (with `as_owner`), CodesNeeded.
     """
     found, role = get(connection, name), None
     if caller.account is not None and caller.scope in (None, TokenScope.ADMIN):
@@ -134,7 +129,7 @@ def enter(
         raise CodesNeeded(name)
     owns = role is OrgRole.OWNER or caller.is_admin
     if as_owner and not owns:
-        raise NotAnOwner(name)
+        raise Denied(f"only owners of {name} may do that")
     return found, owns
 
 

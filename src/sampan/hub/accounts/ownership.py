@@ -33,7 +33,7 @@ class LastOwner(Conflict):
 
 
 def claim_name(connection: Connection, name: str, kind: str) -> int:
-    """Create a namespace and return its id. Raises BadName, NameTaken."""
+    """Create a namespace and return its id. Raises BadName, NamespaceTaken."""
     check_namespace(name)
     found = connection.execute(select(namespaces.c.id).filter_by(name=name)).first()
     if found is not None:
@@ -46,7 +46,7 @@ def claim_name(connection: Connection, name: str, kind: str) -> int:
 
 
 def _adopt(connection: Connection, namespace_id: int, name: str, kind: str) -> int:
-    """Take over `library`, which a push may have made without an owner. Raises NameTaken."""
+    """Take over `library`, which a push may have made without an owner. Raises NamespaceTaken."""
     owned = connection.execute(select(organisations.c.id).filter_by(id=namespace_id)).first()
     if name != OFFICIAL or kind != ORGANISATION or owned is not None:
         raise NamespaceTaken(name)

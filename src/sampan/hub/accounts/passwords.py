@@ -11,19 +11,13 @@ import secrets
 import threading
 
 from argon2 import PasswordHasher
-from argon2.exceptions import (
-    HashingError,
-    InvalidHashError,
-    VerificationError,
-    VerifyMismatchError,
-)
+from argon2.exceptions import HashingError, InvalidHashError, VerificationError, VerifyMismatchError
 
 from sampan.errors import Unavailable
 
 HASHES_AT_ONCE = 4  # 64 MiB each
 TOKEN_PREFIX = "smp_pat_"  # noqa: S105 - says what it is to whoever finds one in a log
 ORGANISATION_PREFIX = "smp_oat_"  # the same of an organisation's
-SESSION_BYTES = 32
 
 
 class NoRoomToHash(Unavailable):
@@ -64,16 +58,9 @@ class Passwords:
         return self._hasher.check_needs_rehash(hashed)
 
 
-def make_access_token() -> str:
-    return TOKEN_PREFIX + secrets.token_urlsafe(32)
-
-
-def make_organisation_token() -> str:
-    return ORGANISATION_PREFIX + secrets.token_urlsafe(32)
-
-
-def make_session_id() -> str:
-    return secrets.token_urlsafe(SESSION_BYTES)
+def make_secret(prefix: str = "") -> str:
+    """Return 256 random bits as text, for a token, a session or a link."""
+    return prefix + secrets.token_urlsafe(32)
 
 
 def hash_secret(secret: str) -> str:

@@ -17,7 +17,6 @@ from sqlalchemy import (
     BigInteger,
     Boolean,
     Column,
-    Connection,
     ForeignKey,
     Index,
     String,
@@ -28,8 +27,8 @@ from sqlalchemy import (
     true,
 )
 
-from sampan.hub.accounts import login_tables
-from sampan.hub.db.migrations import SchemaPart
+from sampan.hub.accounts.login_tables import ADD_ISSUERS, ADD_LOGINS, TABLES
+from sampan.hub.db.migrations import SchemaPart, make_step
 from sampan.hub.db.schema import Identifier, make_reference, metadata
 
 
@@ -167,34 +166,25 @@ sessions = Table(
 hub_defaults = Table("hub_defaults", metadata, Column("is_private", Boolean, nullable=False))
 
 
-def _add_maker(connection: Connection) -> None:
-    """Migrate the schema: add the column for the token that created an access token."""
-    connection.exec_driver_sql(
-        "ALTER TABLE access_tokens ADD COLUMN maker_id VARCHAR(36) "
-        "REFERENCES access_tokens (id) ON DELETE CASCADE"
-    )
-    connection.exec_driver_sql("CREATE INDEX access_tokens_by_maker ON access_tokens (maker_id)")
-
-
-def _add_limits(connection: Connection) -> None:
-    """Migrate the schema: add tokens' repository limits and organisation tokens."""
-    connection.exec_driver_sql("ALTER TABLE access_tokens ADD COLUMN limits TEXT")
-    connection.exec_driver_sql(
-        "CREATE TABLE organisation_tokens (id VARCHAR(36) NOT NULL PRIMARY KEY, "
-        "organisation_id BIGINT NOT NULL REFERENCES organisations (id) ON DELETE CASCADE, "
-        "label VARCHAR(100) NOT NULL, description VARCHAR(255) DEFAULT '' NOT NULL, "
-        "creator VARCHAR(255) NOT NULL, fingerprint VARCHAR(64) NOT NULL UNIQUE, "
-        "limits TEXT NOT NULL, is_active BOOLEAN DEFAULT true NOT NULL, "
-        "created_ns BIGINT NOT NULL, expires_ns BIGINT, used_ns BIGINT)"
-    )
-    connection.exec_driver_sql(
-        "CREATE INDEX organisation_tokens_by_organisation ON organisation_tokens (organisation_id)"
-    )
-
-
-def _keep_public(connection: Connection) -> None:
-    connection.exec_driver_sql("CREATE TABLE hub_defaults (is_private BOOLEAN NOT NULL)")
-    connection.exec_driver_sql("INSERT INTO hub_defaults VALUES (false)")
+_ADD_MAKER = make_step(
+    "ALTER TABLE access_tokens ADD COLUMN maker_id VARCHAR(36) "
+    "REFERENCES access_tokens (id) ON DELETE CASCADE",
+    "CREATE INDEX access_tokens_by_maker ON access_tokens (maker_id)",
+)
+_ADD_LIMITS = make_step(
+    "ALTER TABLE access_tokens ADD COLUMN limits TEXT",
+    "CREATE TABLE organisation_tokens (id VARCHAR(36) NOT NULL PRIMARY KEY, "
+    "organisation_id BIGINT NOT NULL REFERENCES organisations (id) ON DELETE CASCADE, "
+    "label VARCHAR(100) NOT NULL, description VARCHAR(255) DEFAULT '' NOT NULL, "
+    "creator VARCHAR(255) NOT NULL, fingerprint VARCHAR(64) NOT NULL UNIQUE, "
+    "limits TEXT NOT NULL, is_active BOOLEAN DEFAULT true NOT NULL, "
+    "created_ns BIGINT NOT NULL, expires_ns BIGINT, used_ns BIGINT)",
+    "CREATE INDEX organisation_tokens_by_organisation ON organisation_tokens (organisation_id)",
+)
+_KEEP_PUBLIC = make_step(
+    "CREATE TABLE hub_defaults (is_private BOOLEAN NOT NULL)",
+    "INSERT INTO hub_defaults VALUES (false)",
+)
 
 
 PART = SchemaPart(
@@ -212,13 +202,7 @@ PART = SchemaPart(
         organisation_tokens,
         sessions,
         hub_defaults,
-        *login_tables.TABLES,
+        *TABLES,
     ),
-    steps=(
-        _add_maker,
-        _add_limits,
-        login_tables.add_logins,
-        login_tables.add_issuers,
-        _keep_public,
-    ),
+    steps=(_ADD_MAKER, _ADD_LIMITS, ADD_LOGINS, ADD_ISSUERS, _KEEP_PUBLIC),
 )

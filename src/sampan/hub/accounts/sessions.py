@@ -7,12 +7,13 @@ it needs no place of its own and ends with the session.
 
 import hashlib
 import hmac
+import time
 
 from sqlalchemy import Connection, delete, insert, select
 
-from sampan.hub.accounts.passwords import hash_secret, make_session_id
+from sampan.hub.accounts.passwords import hash_secret, make_secret
 from sampan.hub.accounts.schema import sessions
-from sampan.hub.accounts.users import Account, find_by_id, get_now_ns
+from sampan.hub.accounts.users import Account, find_by_id
 
 LIFE_S = 14 * 24 * 3600
 
@@ -22,9 +23,9 @@ def open_session(connection: Connection, account: Account, company_session: str 
 
     `company_session` is the OpenID provider's id of the session there.
     """
-    now = get_now_ns()
+    now = time.time_ns()
     connection.execute(delete(sessions).where(sessions.c.expires_ns <= now))
-    session_id = make_session_id()
+    session_id = make_secret()
     connection.execute(
         insert(sessions).values(
             fingerprint=hash_secret(session_id),
@@ -42,7 +43,8 @@ def find_account(connection: Connection, session_id: str) -> Account | None:
     """Return the account of a session that is still valid."""
     row = connection.execute(
         select(sessions).where(
-            sessions.c.fingerprint == hash_secret(session_id), sessions.c.expires_ns > get_now_ns()
+            sessions.c.fingerprint == hash_secret(session_id),
+            sessions.c.expires_ns > time.time_ns(),
         )
     ).first()
     account = find_by_id(connection, row.account_id) if row else None

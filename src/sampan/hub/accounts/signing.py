@@ -66,10 +66,8 @@ class Signer:
     def __init__(self, key: Ed25519PrivateKey, *, clock: Callable[[], float] = time.time) -> None:
         self._key = key
         self._clock = clock
-        public = key.public_key()
-        self._public = public
-        raw = public.public_bytes(serialization.Encoding.Raw, serialization.PublicFormat.Raw)
-        self.key_id = sha256(raw).hexdigest()[:16]
+        self._public = key.public_key()
+        self.key_id = sha256(self._public.public_bytes_raw()).hexdigest()[:16]
 
     def registry_token(
         self,
@@ -103,19 +101,19 @@ class Signer:
         return self._sign(subject, TICKET, TICKET_LIFE_S, {"stamp": stamp})
 
     def check_registry(self, token: str, service: str) -> Claims:
-        """Raises BadToken."""
+        """Raises BadSignedToken."""
         return self._check(token, f"{REGISTRY}:{service}")
 
     def check_api(self, token: str) -> Claims:
-        """Raises BadToken."""
+        """Raises BadSignedToken."""
         return self._check(token, API)
 
     def check_refresh(self, token: str) -> Claims:
-        """Raises BadToken."""
+        """Raises BadSignedToken."""
         return self._check(token, REFRESH)
 
     def check_ticket(self, token: str) -> Claims:
-        """Raises BadToken."""
+        """Raises BadSignedToken."""
         return self._check(token, TICKET)
 
     def _sign(self, subject: str, audience: str, life_s: int, more: Mapping[str, Any]) -> str:
@@ -156,7 +154,7 @@ class Signer:
             raise BadSignedToken(str(error)) from error
 
     def _read_claims(self, claims: dict[str, Any]) -> Claims:
-        """Check the token's times and return its claims. Raises BadToken."""
+        """Check the token's times and return its claims. Raises BadSignedToken."""
         now = self._clock()
         if now >= float(claims["exp"]):
             raise BadSignedToken("expired")

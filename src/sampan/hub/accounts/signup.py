@@ -23,11 +23,6 @@ OPEN, APPROVAL, CLOSED = "open", "approval", "closed"
 SIGN_UP = (OPEN, APPROVAL, CLOSED)
 
 
-class SignUpClosed(Denied):
-    def __init__(self) -> None:
-        super().__init__("accounts of this hub are made by its administrators")
-
-
 class TooManySignUps(TooManyAttempts):
     """HTTP 429."""
 
@@ -49,9 +44,9 @@ class SignUps:
         return self.policy != CLOSED
 
     def check_open(self) -> None:
-        """Raises SignUpClosed."""
+        """Raises Denied."""
         if not self.is_open:
-            raise SignUpClosed
+            raise Denied("accounts of this hub are made by its administrators")
 
     def count(self, address: str) -> None:
         """Count a sign-up from this address, before the password is hashed. Raises

@@ -33,19 +33,9 @@ class RepositoryRole:
     role: Role
 
 
-class TeamNotFound(NotFound):
-    def __init__(self, name: str) -> None:
-        super().__init__(f"no such team: {name}")
-
-
 class TeamExists(AlreadyExists):
     def __init__(self, name: str) -> None:
         super().__init__(f"there is a team {name} already")
-
-
-class OwnerNeedsNoRole(Conflict):
-    def __init__(self, name: str) -> None:
-        super().__init__(f"{name} owns the repository")
 
 
 def _select_teams(organisation_id: int) -> Select[Any]:
@@ -74,10 +64,10 @@ def find(connection: Connection, organisation: Organisation, name: str) -> Team 
 
 
 def get(connection: Connection, organisation: Organisation, name: str) -> Team:
-    """Raises TeamNotFound."""
+    """Raises NotFound."""
     found = find(connection, organisation, name)
     if found is None:
-        raise TeamNotFound(name)
+        raise NotFound(f"no such team: {name}")
     return found
 
 
@@ -202,12 +192,12 @@ def set_team_role(
 def set_collaborator(
     connection: Connection, repository_id: int, account: Account, role: Role | None
 ) -> None:
-    """Set the account's role on a repository; None removes it. Raises OwnerNeedsNoRole."""
+    """Set the account's role on a repository; None removes it. Raises Conflict."""
     owner_id = connection.execute(
         select(repositories.c.namespace_id).filter_by(id=repository_id)
     ).scalar_one()
     if owner_id == account.id:
-        raise OwnerNeedsNoRole(account.name)
+        raise Conflict(f"{account.name} owns the repository")
     given = {"who": account.name, "role": role.value if role else "none"}
     note_repository(connection, repository_id, "repo.collaborator", **given)
     mine = (collaborators.c.repository_id == repository_id) & (

@@ -1,20 +1,21 @@
 """Find the caller behind an access token, a person's or an organisation's."""
 
-from sqlalchemy import Connection, select
+import time
 
-from sampan.hub.accounts import access_tokens, organisation_tokens, users
+from sqlalchemy import Connection, select, update
+
+from sampan.hub.accounts import access_tokens, organisation_tokens, schema, users
 from sampan.hub.accounts.login_tables import outside_logins
-from sampan.hub.accounts.users import Principal, get_now_ns
+from sampan.hub.accounts.users import Principal
+
+USED_STEP_NS = 60 * 10**9  # "last used" is exact to a minute: not a write for every request
 
 
 def find_caller(
     connection: Connection, name: str, *, secret: str = "", token_id: str = ""
 ) -> Principal | None:
     """Return the caller for a usable token of `name`, given by its value or its id."""
-    if secret:
-        token = access_tokens.find_valid(connection, secret)
-    else:
-        token = access_tokens.find_valid_id(connection, token_id)
+    token = access_tokens.find_valid(connection, secret, token_id)
     if token is None:
         return organisation_tokens.find_caller(connection, name, secret=secret, token_id=token_id)
     account = users.find_by_id(connection, token.account_id)
@@ -29,7 +30,7 @@ def explain_refusal(connection: Connection, name: str, secret: str, url: str) ->
     account = users.find_by_id(connection, token.account_id) if token else None
     if token is None or account is None or account.name != name:
         return ""
-    if token.expired(get_now_ns()):
+    if token.expired(time.time_ns()):
         return f"this access token has expired: make another one at {url}/settings/tokens"
     if not token.is_active:
         return f"this access token is switched off: see {url}/settings/tokens"
@@ -42,8 +43,8 @@ def explain_refusal(connection: Connection, name: str, secret: str, url: str) ->
 
 
 def note_use(connection: Connection, caller: Principal) -> None:
-    """Record that the caller's access token has just been used."""
-    if caller.is_organisation:
-        organisation_tokens.note_use(connection, caller.token_id)
-    else:
-        access_tokens.note_use(connection, caller.token_id)
+    """Record that the caller's access token has just been used, at most once a minute."""
+    table = schema.organisation_tokens if caller.is_organisation else schema.access_tokens
+    now = time.time_ns()
+    old = table.c.used_ns.is_(None) | (table.c.used_ns < now - USED_STEP_NS)
+    connection.execute(update(table).where(table.c.id == caller.token_id, old).values(used_ns=now))

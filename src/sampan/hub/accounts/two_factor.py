@@ -45,15 +45,6 @@ RECOVERY_CODES = 10
 _RECOVERY_BYTES = 10  # 16 letters; too many to guess, so that SHA-256 keeps them
 
 
-class CodeNeeded(Unauthenticated):
-    """The password was right, but the account needs a two-factor code, too."""
-
-    def __init__(self) -> None:
-        super().__init__(
-            "this account has two-factor codes: use an access token in the place of the password"
-        )
-
-
 class TicketOver(Unauthenticated):
     def __init__(self) -> None:
         super().__init__("that took too long: please sign in again")
@@ -201,7 +192,7 @@ class SecondStep:
             claims = self.signer.check_ticket(ticket)
         except BadSignedToken as error:
             raise TicketOver from error
-        account = self.database.read_now(lambda connection: users.find(connection, claims.subject))
+        account = self.database.read_now(users.find, claims.subject)
         if account is None or not account.is_active or account.stamp != claims.stamp:
             raise TicketOver
         self.check_code(account, code, address)
@@ -212,9 +203,9 @@ class SecondStep:
         key = f"code:{account.name}"
         self.throttle.take(key, address)
         try:
-            self.database.write_now(lambda c: self.codes.check(c, account, code))
+            self.database.write_now(self.codes.check, account, code)
         except WrongCode:
             failed, by = "user.login.failed", Asker(address)
-            self.database.write_now(lambda c: note(c, failed, account.name, by=by))
+            self.database.write_now(note, failed, account.name, by=by)
             raise
         self.throttle.succeeded(key, address)

@@ -8,16 +8,7 @@ import secrets
 import time
 from typing import Any
 
-from sqlalchemy import (
-    ColumnElement,
-    Connection,
-    Select,
-    func,
-    insert,
-    or_,
-    select,
-    update,
-)
+from sqlalchemy import ColumnElement, Connection, Select, func, insert, or_, select, update
 
 from sampan.errors import Conflict, NotFound
 from sampan.hub.accounts.limits import RepositoryLimit, find_scope
@@ -138,18 +129,6 @@ class UserNotFound(NotFound):
         super().__init__(f"no such user: {name}")
 
 
-class PasswordElsewhere(Conflict):
-    def __init__(self, name: str) -> None:
-        super().__init__(
-            f"the password of {name} is the company's",
-            hint="change it there, or unlink the account first",
-        )
-
-
-def get_now_ns() -> int:
-    return time.time_ns()
-
-
 def make_stamp() -> str:
     """Generate an account's random stamp; changing it revokes its signed tokens."""
     return secrets.token_hex(8)
@@ -164,7 +143,7 @@ def create(
     full_name: str = "",
     is_admin: bool = False,
 ) -> Account:
-    """Raises BadName, NameTaken."""
+    """Raises BadName, NamespaceTaken."""
     check_email(email)
     if name == OFFICIAL:
         raise NamespaceTaken(name)
@@ -261,17 +240,20 @@ def list_accounts(
 
 
 def set_password(connection: Connection, account_id: int, password_hash: str) -> None:
-    """Set the password, which ends all sessions and refresh tokens. Raises PasswordElsewhere."""
+    """Set the password, which ends all sessions and refresh tokens. Raises Conflict."""
     account = find_by_id(connection, account_id)
     if account is not None and account.by_ldap:
-        raise PasswordElsewhere(account.name)
+        raise Conflict(
+            f"the password of {account.name} is the company's",
+            hint="change it there, or unlink the account first",
+        )
     _update(connection, account_id, password_hash=password_hash, stamp=make_stamp())
     note(connection, "user.password", get_namespace_name(connection, account_id))
 
 
-def drop_password(connection: Connection, account_id: int) -> None:
-    """Remove the account's password, once the directory checks it instead."""
-    _update(connection, account_id, password_hash=None)
+def set_hash(connection: Connection, account_id: int, password_hash: str | None) -> None:
+    """Store a new hash of the same password, or None if the directory checks it. Sessions stay."""
+    _update(connection, account_id, password_hash=password_hash)
 
 
 def end_sessions(connection: Connection, account_id: int) -> None:
@@ -279,13 +261,8 @@ def end_sessions(connection: Connection, account_id: int) -> None:
     _update(connection, account_id, stamp=make_stamp())
 
 
-def rehash(connection: Connection, account_id: int, password_hash: str) -> None:
-    """Store a new hash of the same password, without ending sessions."""
-    _update(connection, account_id, password_hash=password_hash)
-
-
 def note_login(connection: Connection, account_id: int) -> None:
-    _update(connection, account_id, last_login_ns=get_now_ns())
+    _update(connection, account_id, last_login_ns=time.time_ns())
 
 
 def set_profile(

@@ -16,12 +16,7 @@ from urllib.parse import parse_qsl
 import msgspec
 from aiohttp import web
 
-from sampan.errors import (
-    Denied,
-    InvalidArgument,
-    NotFound,
-    SampanError,
-)
+from sampan.errors import Denied, InvalidArgument, NotFound, SampanError
 from sampan.hub.accounts.permissions import TokenScope
 from sampan.hub.accounts.throttle import TooManyAttempts
 from sampan.hub.accounts.users import NOBODY, Account, Principal
@@ -38,26 +33,16 @@ Json = dict[str, Any]
 _DIGITS = re.compile(r"[0-9]{1,9}")
 
 
-class NoSuchPage(NotFound):
-    def __init__(self) -> None:
-        super().__init__("invalid page")
-
-
-class NeedsScope(Denied):
-    def __init__(self, scope: TokenScope) -> None:
-        super().__init__(f"access token scope {scope} is needed")
-
-
 class ApiCall(HubRequest):
     """One request to the HTTP API."""
 
     def account(self, *, least: TokenScope | None = None) -> Account:
         """Return the signed-in account; an access token must have the scope `least`. Raises
-        Unauthenticated, NeedsScope.
+        Unauthenticated, Denied.
         """
         account = super().account()
         if least is not None and self.caller.scope not in (None, least):
-            raise NeedsScope(least)
+            raise Denied(f"access token scope {least} is needed")
         return account
 
     async def body(self, shape: type[Shape]) -> Shape:
@@ -80,9 +65,9 @@ class ApiCall(HubRequest):
         return Paging(int(given[0]), min(int(given[1]), PAGE_SIZE_MOST))
 
     def page(self, part: Paging, count: int, results: Iterable[Any], **more: Any) -> Json:
-        """Describe one page of `count` results. Raises NoSuchPage past the end."""
+        """Describe one page of `count` results. Raises NotFound past the end."""
         if part.page > 1 and part.offset >= count:
-            raise NoSuchPage
+            raise NotFound("invalid page")
         last = part.offset + part.size >= count
         return {
             "count": count,

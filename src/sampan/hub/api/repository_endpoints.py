@@ -146,7 +146,7 @@ def set_privacy(call: ApiCall, connection: Connection, given: _Privacy) -> Json:
 
 async def remove_repository(call: ApiCall) -> Json:
     call.account()
-    uploads = await call.write(lambda c: edits.remove(c, call.caller, *call.repository))
+    uploads = await call.write(edits.remove, call.caller, *call.repository)
     await call.services.drop_uploads(uploads)
     return {}
 

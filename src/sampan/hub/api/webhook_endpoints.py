@@ -85,7 +85,7 @@ def remove(call: ApiCall, connection: Connection) -> None:
 
 
 def send_test(call: ApiCall, connection: Connection) -> Json:
-    found, base = _get_webhook(call, connection), call.services.automation.settings.base_url
+    found, base = _get_webhook(call, connection), call.services.automation.config.url
     call.wake_automation()
     return {"id": deliveries.add_test(connection, found, call.caller.name, base)}
 

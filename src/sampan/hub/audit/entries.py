@@ -138,7 +138,7 @@ class AuditFilter:
 
 
 def note(
-    connection: Connection, action: str, name: str, *, by: Asker | None = None, **data: object
+    connection: Connection, /, action: str, name: str, *, by: Asker | None = None, **data: object
 ) -> None:
     """Add an entry about `name` to the audit log, by the present request's sender or `by`."""
     asker = by or get_sender()

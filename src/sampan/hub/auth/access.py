@@ -43,7 +43,7 @@ from sampan.hub.audit.senders import identify
 from sampan.hub.auth.credentials import decode_basic, parse_authorization
 from sampan.hub.auth.grants import Creation, ensure_repository, list_allowed_actions
 from sampan.hub.db.engine import HubDatabase
-from sampan.hub.v2.access import Action, Challenged, RegistryCaller
+from sampan.hub.v2.access import Action, Challenged
 from sampan.hub.v2.names import canonicalize, split
 from sampan.lib.concurrency.workers import Workers
 from sampan.lib.dataclass import dataclass
@@ -54,6 +54,7 @@ RIGHT: dict[Action, Right] = {
     "push": Right.PUSH,
     "delete": Right.DELETE_TAGS,
 }
+_ASKED = {"pull": (PULL,), "push": (PULL, PUSH), "delete": (DELETE,)}  # in a token's scope
 _CATALOG = Grant(REGISTRY, CATALOG, (ALL,))
 _MISSING = "insufficient_scope"
 _INVALID = "invalid_token"
@@ -74,20 +75,18 @@ class RegistryAccess:
     public_url: str = ""
     inner: str = ""
 
-    async def authenticate(self, request: web.Request) -> RegistryCaller:
+    async def authenticate(self, request: web.Request) -> str | None:
         """Accept any token of this hub, even an anonymous one, or right Basic credentials."""
         claims, caller = await self._read_credentials(request, ())
         if claims is not None:
-            return RegistryCaller(claims.subject or None)
+            return claims.subject or None
         if caller.account is None:
             raise self._challenge(request, ())
-        return _make_identity(caller)
+        return caller.name
 
-    async def require(
-        self, request: web.Request, repository: str, action: Action
-    ) -> RegistryCaller:
+    async def require(self, request: web.Request, repository: str, action: Action) -> str | None:
         """Check the caller's right; the first request of a push also creates the repository."""
-        asked = Grant(REPOSITORY, _spell_as_asked(request, repository), _list_actions(action))
+        asked = Grant(REPOSITORY, _spell_as_asked(request, repository), _ASKED[action])
         claims, caller = await self._read_credentials(request, (asked,))
         if claims is not None:
             if not _is_granted(claims, repository, action):
@@ -100,17 +99,15 @@ class RegistryAccess:
                         connection, _find_caller(connection, claims), repository, action
                     )
                 )
-            identity = RegistryCaller(claims.subject or None)
+            name = claims.subject or None
         elif caller.account is None:
             raise self._challenge(request, (asked,))
         else:
-            await self.database.read(
-                lambda connection: self._decide(connection, caller, repository, action)
-            )
-            identity = _make_identity(caller)
+            await self.database.read(self._decide, caller, repository, action)
+            name = caller.name
         if action == "push" and _can_create(request):
             await ensure_repository(self.database, repository, self.creation)
-        return identity
+        return name
 
     async def may_list(self, request: web.Request, repositories: Sequence[str]) -> frozenset[str]:
         """Return the repositories that the caller may see; challenge an anonymous caller."""
@@ -118,13 +115,11 @@ class RegistryAccess:
         if claims is not None:
             if _CATALOG not in claims.grants:
                 raise self._challenge(request, (_CATALOG,), error=_MISSING)
-            caller = await self.database.read(lambda connection: _find_caller(connection, claims))
+            caller = await self.database.read(_find_caller, claims)
         if caller.account is None:
             raise self._challenge(request, (_CATALOG,))
         wanted = list(repositories)
-        return await self.database.read(
-            lambda connection: filter_visible_paths(connection, caller, wanted)
-        )
+        return await self.database.read(filter_visible_paths, caller, wanted)
 
     async def _read_credentials(
         self, request: web.Request, asked: Sequence[Grant]
@@ -185,11 +180,6 @@ def _advise(request: web.Request, name: str, subject: str) -> str:
     return f"requested access to the resource is denied: images of your own are called {mine}"
 
 
-def _list_actions(action: Action) -> tuple[str, ...]:
-    """Return the actions to ask for in a token's scope; a push also needs "pull"."""
-    return {"pull": (PULL,), "push": (PULL, PUSH), "delete": (DELETE,)}[action]
-
-
 def _spell_as_asked(request: web.Request, repository: str) -> str:
     """Return the repository's name as the client wrote it, since clients compare it."""
     short = repository.removeprefix("library/")
@@ -215,7 +205,3 @@ def _find_caller(connection: Connection, claims: Claims) -> Principal:
         return find_caller(connection, claims.subject, token_id=claims.token_id) or NOBODY
     account = users.find(connection, claims.subject) if claims.subject else None
     return Principal(account, TokenScope(claims.scope) if claims.scope else None)
-
-
-def _make_identity(caller: Principal) -> RegistryCaller:
-    return RegistryCaller(caller.name or None, is_admin=caller.is_admin)

@@ -30,7 +30,7 @@ from sampan.lib.concurrency.workers import Workers
 from sampan.lib.dataclass import dataclass
 
 
-@dataclass(slots=True, kw_only=True, eq=False, repr=False)
+@dataclass(slots=True, eq=False, repr=False)
 class TokenEndpoint:
     database: HubDatabase
     workers: Workers
@@ -97,9 +97,7 @@ class TokenEndpoint:
 
     async def _issue_token(self, caller: Principal, scopes: list[str]) -> str:
         wanted = parse_scopes(scopes)
-        grants = await self.database.read(
-            lambda connection: limit_grants(connection, caller, wanted)
-        )
+        grants = await self.database.read(limit_grants, caller, wanted)
         scope = caller.scope.value if caller.scope else None
         return self.signer.registry_token(
             caller.name, SERVICE, grants, scope=scope, token_id=caller.token_id

@@ -67,8 +67,8 @@ async def ensure_repository(database: HubDatabase, repository: str, creation: Cr
 
     Until its first manifest is there, each request decides anew. Raises StorageFull, PrivateFull.
     """
-    if not await database.read(lambda connection: repositories.is_known(connection, repository)):
-        await database.write(lambda connection: _make(connection, repository, creation))
+    if not await database.read(repositories.is_known, repository):
+        await database.write(_make, repository, creation)
 
 
 def _make(connection: Connection, repository: str, creation: Creation) -> None:

@@ -82,22 +82,18 @@ class Poster:
         self._trust = trust or client_context()
 
     async def post(self, url: str, body: bytes, headers: Mapping[str, str]) -> PostOutcome:
-        started = time.perf_counter_ns()
+        started, status, head, reason = time.perf_counter_ns(), 0, b"", ""
         try:
             async with asyncio.timeout(self._limit_s):
                 status, head = await self._follow(url, body, headers)
         except TimeoutError:
-            return self._make_failure(started, f"no answer within {self._limit_s:g} s")
+            reason = f"no answer within {self._limit_s:g} s"
         except SampanError as error:
-            return self._make_failure(started, error.message)
+            reason = error.message
         except (aiohttp.ClientError, OSError, ValueError) as error:
-            return self._make_failure(started, _describe_error(error))
+            reason = _describe_error(error)
         text = head.decode("utf-8", "replace").replace("\0", "\ufffd")
-        return PostOutcome(status, "", text, time.perf_counter_ns() - started)
-
-    @staticmethod
-    def _make_failure(started: int, reason: str) -> PostOutcome:
-        return PostOutcome(0, reason[:255], "", time.perf_counter_ns() - started)
+        return PostOutcome(status, reason[:255], text, time.perf_counter_ns() - started)
 
     async def _follow(self, url: str, body: bytes, headers: Mapping[str, str]) -> tuple[int, bytes]:
         """POST the body, following redirects; return the status and the answer's first bytes."""

@@ -17,7 +17,7 @@ from sqlalchemy import Connection
 from sampan.errors import InvalidArgument, NotFound, SampanError, Unauthenticated
 from sampan.hub.accounts.repository_access import Seen
 from sampan.hub.accounts.users import Principal
-from sampan.hub.automation.addresses import AddressGuard, Network
+from sampan.hub.automation.addresses import AddressGuard, parse_network
 from sampan.hub.automation.builds import sources
 from sampan.hub.automation.builds.checkout import Checkout
 from sampan.hub.automation.builds.engine import Engine
@@ -28,15 +28,15 @@ from sampan.hub.automation.builds.remotes import parse_remote
 from sampan.hub.automation.builds.runner import BuildRunner
 from sampan.hub.automation.builds.sources import GitBuildSource
 from sampan.hub.automation.builds.triggers import NotProven, PushedRef, read_trigger
-from sampan.hub.automation.builds.work import BuildSettings, BuildTokenIssuer, BuildWork
+from sampan.hub.automation.builds.work import BuildTokens, BuildWork
 from sampan.hub.automation.outgoing import Poster
 from sampan.hub.automation.rights import LostRight, get_actor, name_source_holder
-from sampan.hub.automation.sealing import SecretSealer, load_sealer
+from sampan.hub.automation.sealing import load_sealer
 from sampan.hub.automation.webhooks.dispatch import WebhookDispatcher
+from sampan.hub.config import HubConfig
 from sampan.hub.db.engine import HubDatabase
 from sampan.lib.concurrency.tasks import TaskGroup
 from sampan.lib.concurrency.workers import Workers
-from sampan.lib.dataclass import dataclass
 from sampan.lib.log import fields
 
 log = logging.getLogger(__name__)
@@ -44,55 +44,30 @@ log = logging.getLogger(__name__)
 TRIGGER_MOST_BYTES = 8 << 20
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class AutomationSettings:
-    """Settings; without `builder` nothing is built. `registry` is the hub's host and port as the
-    engine reaches it.
-    """
-
-    root: Path
-    base_url: str
-    registry: str
-    webhook_networks: tuple[Network, ...] = ()
-    git_networks: tuple[Network, ...] = ()
-    git_folders: tuple[Path, ...] = ()
-    builder: str = ""
-    builder_tls: Path | None = None
-    parallel: int = 2
-    build_limit_s: int = 7200
-
-
 class Automation:
     """Owns webhooks and builds. Made in a worker thread; its methods run on the event loop."""
 
     def __init__(
-        self,
-        settings: AutomationSettings,
-        *,
-        database: HubDatabase,
-        workers: Workers,
-        tokens: BuildTokenIssuer,
+        self, config: HubConfig, database: HubDatabase, workers: Workers, tokens: BuildTokens
     ) -> None:
-        self.settings = settings
-        self.sealer: SecretSealer = load_sealer(settings.root)
-        self.database = database
-        self.workers = workers
-        folder = settings.root / "builds"
+        """Blocks. Raises InvalidArgument for settings that can't be used."""
+        self.config, self.database, self.workers, self._tokens = config, database, workers, tokens
+        self._webhook_guard = AddressGuard(tuple(map(parse_network, config.webhook_allow)))
+        self.sealer = load_sealer(config.root)
+        folder = config.root / "builds"
         folder.mkdir(exist_ok=True, mode=0o700)
         self.logs = BuildLogs(folder, workers)
         self.dispatcher: WebhookDispatcher | None = None
         self.runner: BuildRunner | None = None
         self._checkout = Checkout(
-            guard=AddressGuard(settings.git_networks),
-            folders=settings.git_folders,
+            guard=AddressGuard(tuple(map(parse_network, config.git_allow))),
+            folders=tuple(map(Path, config.git_folders)),
             known_hosts=folder / "known_hosts",
             workers=workers,
         )
         self._scratch = folder / "scratch"
-        self._engine = (
-            Engine(settings.builder, tls_folder=settings.builder_tls) if settings.builder else None
-        )
-        self._tokens = tokens
+        tls = Path(config.builder_tls) if config.builder_tls else None
+        self._engine = Engine(config.builder, tls_folder=tls) if config.builder else None
 
     @property
     def builds(self) -> bool:
@@ -101,57 +76,37 @@ class Automation:
 
     def start(self, tasks: TaskGroup) -> None:
         """Start sending webhooks and running builds, until the task group is cancelled."""
-        settings = self.settings
         self.dispatcher = WebhookDispatcher(
             database=self.database,
             sealer=self.sealer,
-            sender=Poster(AddressGuard(settings.webhook_networks)),
-            base_url=settings.base_url,
+            sender=Poster(self._webhook_guard),
+            base_url=self.config.url,
         )
         tasks.create_task(self.dispatcher.run())
         if self._engine is None:
             return
-        self.runner = self._make_runner(self._engine)
-        poller = Poller(
-            database=self.database,
-            sealer=self.sealer,
-            checkout=self._checkout,
-            scratch=self._scratch,
-            folders=settings.git_folders,
-            queued=self.runner.wake,
-        )
-        tasks.create_task(self.runner.run())
-        tasks.create_task(poller.run())
-
-    def _make_runner(self, engine: Engine) -> BuildRunner:
-        settings = self.settings
         work = BuildWork(
-            BuildSettings(
-                registry=settings.registry,
-                scratch=self._scratch,
-                folders=settings.git_folders,
-                limit_s=settings.build_limit_s,
-            ),
+            registry=self.config.registry,
+            scratch=self._scratch,
+            limit_s=self.config.build_limit_s,
             database=self.database,
             workers=self.workers,
             sealer=self.sealer,
             checkout=self._checkout,
-            engine=engine,
+            engine=self._engine,
             logs=self.logs,
             tokens=self._tokens,
         )
-        return BuildRunner(
-            database=self.database,
-            workers=self.workers,
-            work=work,
-            logs=self.logs,
-            scratch=self._scratch,
-            parallel=settings.parallel,
+        self.runner = BuildRunner(
+            self.database, self.workers, work, self.logs, self._scratch, self.config.builds_at_once
         )
+        poller = Poller(self.database, self.sealer, self._checkout, self._scratch, self.runner.wake)
+        tasks.create_task(self.runner.run())
+        tasks.create_task(poller.run())
 
     def link(self, connection: Connection, seen: Seen, caller: Principal, url: str) -> None:
         """Link the repository to a git source, in the caller's or its organisation's name."""
-        remote, who = parse_remote(url, self.settings.git_folders), name_source_holder(seen, caller)
+        remote, who = parse_remote(url, self._checkout.folders), name_source_holder(seen, caller)
         sources.link(connection, seen.repository.id, remote, who=who, sealer=self.sealer)
 
     async def read_log(self, build_id: int, offset: int = 0, size: int = 8 << 20) -> bytes:
@@ -187,18 +142,14 @@ class Automation:
 
     async def _take_trigger(self, request: web.Request) -> list[int]:
         """Check a git server's report, queue its builds, and return their ids."""
-        source = await self.database.read(
-            lambda connection: sources.find_by_trigger(connection, request.match_info["trigger"])
-        )
+        source = await self.database.read(sources.find_by_trigger, request.match_info["trigger"])
         if source is None:
             raise sources.NoSource
         body = await _read_body(request)
         pushed = read_trigger(request.headers, body, self.sealer.open(source.trigger_secret))
 
         try:
-            made = await self.database.write(
-                lambda connection: _enqueue_pushed(connection, source, pushed)
-            )
+            made = await self.database.write(_enqueue_pushed, source, pushed)
         except LostRight as error:  # and who lost it has no business to hear more
             log.info(fields("trigger refused", reason=error.message, remote=request.remote))
             raise NotProven from error

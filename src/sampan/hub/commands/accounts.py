@@ -214,7 +214,7 @@ def _read_password(given: argparse.Namespace) -> str:
 
 
 def _list_users(given: argparse.Namespace, database: HubDatabase) -> None:
-    found, _ = database.read_now(lambda connection: users.list_accounts(connection, limit=10**6))
+    found, _ = database.read_now(users.list_accounts, limit=10**6)
     columns: Columns = {
         "Name": ("NAME", lambda account: account.name),
         "Email": ("EMAIL", lambda account: account.email),
@@ -258,7 +258,7 @@ def _make_token(given: argparse.Namespace, database: HubDatabase) -> None:
 def _add_user(given: argparse.Namespace, database: HubDatabase) -> None:
     hashed = Passwords().hash(_read_password(given))
     values = {"password_hash": hashed, "email": given.email, "is_admin": given.admin}
-    database.write_now(lambda connection: users.create(connection, given.name, **values))
+    database.write_now(users.create, given.name, **values)
     sys.stdout.write(f"{given.name}\n")
 
 

@@ -3,13 +3,10 @@
 import argparse
 import sys
 import time
-from functools import partial
 
 from sampan.hub.audit.entries import ACTIONS, AuditFilter, list_after
 from sampan.hub.commands import accounts
-from sampan.hub.commands.verbs import (
-    set_action,
-)
+from sampan.hub.commands.verbs import set_action
 from sampan.hub.config import make_parser, parse_duration_s
 from sampan.hub.db.engine import HubDatabase
 
@@ -41,7 +38,7 @@ def _print(given: argparse.Namespace, database: HubDatabase) -> None:
     wanted = AuditFilter(given.name, action=given.what, actor=given.actor, from_ns=since_ns)
     last = 0
     while True:
-        found = database.read_now(partial(list_after, wanted=wanted, after=last))
+        found = database.read_now(list_after, wanted=wanted, after=last)
         for each in found:
             sys.stdout.buffer.write(each.json() + b"\n")
         sys.stdout.flush()

@@ -88,7 +88,7 @@ def _list_copy_rules(given: argparse.Namespace, database: HubDatabase) -> None:
 
 def _log(given: argparse.Namespace, database: HubDatabase) -> None:
     """Print the log of the named copy rule's last run."""
-    found = database.read_now(lambda connection: rules.get_rule(connection, given.name))
+    found = database.read_now(rules.get_rule, given.name)
     sys.stdout.write(f"{found.log}\n" if found.log else "")
 
 

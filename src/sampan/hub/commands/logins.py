@@ -8,9 +8,7 @@ from collections.abc import Sequence
 from sampan.errors import InvalidArgument
 from sampan.hub.accounts.login_tables import LDAP
 from sampan.hub.commands import accounts
-from sampan.hub.commands.verbs import (
-    set_action,
-)
+from sampan.hub.commands.verbs import set_action
 from sampan.hub.company.people import SUBJECT_MOST
 from sampan.hub.company.settings import Ldap, LoginSettings, Mail, Oidc, TeamRule
 from sampan.hub.company.suspension import list_linked, read_mapped_teams
@@ -84,7 +82,7 @@ def _try_ldap(settings: Ldap, name: str, database: HubDatabase) -> None:
     if not directory.can_list:
         _say("ldap", "not tried: without base and bind-dn only people's own passwords tell")
         return
-    linked = database.read_now(lambda c: list_linked(c, LDAP))
+    linked = database.read_now(list_linked, LDAP)
     there = {each.subject[:SUBJECT_MOST] for each in directory.find_people(list(linked))}
     _say("ldap", f"{settings.server} has {len(there)} of the {len(linked)} people with accounts")
     if gone := sorted(name for subject, name in linked.items() if subject not in there):
@@ -100,7 +98,7 @@ def _try_ldap(settings: Ldap, name: str, database: HubDatabase) -> None:
 
 def _show_teams(rules: Sequence[TeamRule], database: HubDatabase) -> None:
     """Print how many people each mapped team has, which shows rules that match nobody."""
-    there, members = database.read_now(lambda c: read_mapped_teams(c, rules))
+    there, members = database.read_now(read_mapped_teams, rules)
     for rule in rules:
         held = sum(rule.team in theirs for theirs in members.values())
         said = f"{held} people" if held else "nobody (the log has the groups of who signs in)"

@@ -7,14 +7,7 @@ from sqlalchemy import Connection, select
 
 from sampan.hub.accounts.repository_access import RepositoryNotFound
 from sampan.hub.commands import accounts
-from sampan.hub.commands.verbs import (
-    Columns,
-    Show,
-    add_format,
-    add_verb,
-    print_items,
-    show_plainly,
-)
+from sampan.hub.commands.verbs import Columns, Show, add_format, add_verb, print_items, show_plainly
 from sampan.hub.config import BadHubUsage, build, count, make_parser
 from sampan.hub.db.engine import HubDatabase
 from sampan.hub.db.schema import namespaces, repositories
@@ -108,7 +101,7 @@ def _set_retention(given: argparse.Namespace, database: HubDatabase) -> None:
             raise NamespaceNotFound(given.path)
 
     database.write_now(work)
-    going = database.read_now(lambda connection: _preview(connection, given.path))
+    going = database.read_now(_preview, given.path)
     if number := sum(map(len, going.values())):
         advice = "`sampan hub rules apply --dry-run` lists them"
         sys.stderr.write(f"tags that the next garbage collection removes: {number} ({advice})\n")
@@ -134,7 +127,7 @@ def _set_immutable(given: argparse.Namespace, database: HubDatabase) -> None:
 def _apply(given: argparse.Namespace, database: HubDatabase) -> None:
     """Remove and print the tags that no retention rule keeps; --dry-run only prints them."""
     if given.dry_run:
-        found = database.read_now(lambda connection: _preview(connection, given.path))
+        found = database.read_now(_preview, given.path)
     else:
         found = tidier.Tidier(database, build(given).plan).apply(given.path)
     for path, names in found.items():

@@ -67,7 +67,7 @@ def make_action(change: Callable[[Connection, argparse.Namespace], object]) -> A
     """Return an action that runs `change` in a transaction, then prints the argument NAME."""
 
     def act(given: argparse.Namespace, database: HubDatabase) -> None:
-        database.write_now(lambda connection: change(connection, given))
+        database.write_now(change, given)
         sys.stdout.write(f"{given.name}\n")
 
     return act

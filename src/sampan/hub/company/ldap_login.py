@@ -5,7 +5,6 @@ A directory that doesn't answer, or shows nobody at all, switches nobody off.
 
 import logging
 from collections.abc import Sequence
-from functools import partial
 from typing import Protocol
 
 from sampan.errors import Unavailable
@@ -50,17 +49,17 @@ class DirectoryDoor:
         person = self.directory.check(name, password)
         if person is None:
             return None
-        return self.database.write_now(lambda c: people.admit(c, self.rules, person))
+        return self.database.write_now(people.admit, self.rules, person)
 
     def look_around(self) -> None:
         """Ask the directory about all linked people, and update their accounts and teams."""
-        asked = self.database.read_now(lambda c: list_linked(c, self.rules.provider))
+        asked = self.database.read_now(list_linked, self.rules.provider)
         try:
             there = self.directory.find_people(list(asked))
         except Unavailable as error:
             log.warning(fields("people not checked", reason=error.message))
             return
         found = dict.fromkeys(asked) | {each.subject[: people.SUBJECT_MOST]: each for each in there}
-        changes = self.database.read_now(lambda c: find_changes(c, self.rules, found))
+        changes = self.database.read_now(find_changes, self.rules, found)
         for each in changes:  # one by one: others want to write, too
-            self.database.write_now(partial(apply_change, rules=self.rules, change=each))
+            self.database.write_now(apply_change, rules=self.rules, change=each)

@@ -13,6 +13,7 @@ is written down costs a sign-in, no more.
 """
 
 import logging
+import time
 from typing import Any
 
 from sqlalchemy import Connection, Row, select, update
@@ -20,7 +21,7 @@ from sqlalchemy import Connection, Row, select, update
 from sampan.errors import DataLoss, Unavailable
 from sampan.hub.accounts import users
 from sampan.hub.accounts.login_tables import outside_logins
-from sampan.hub.accounts.users import Account, get_now_ns
+from sampan.hub.accounts.users import Account
 from sampan.hub.automation.sealing import SecretSealer
 from sampan.hub.company import people
 from sampan.hub.company.oidc import NotSignedIn, OidcProvider
@@ -78,7 +79,7 @@ class Renewer:
         """Return the provider's logins that have a refresh token and weren't seen lately."""
         link = outside_logins.c
         mine = (link.provider == self.rules.provider) & (link.issuer == self.rules.issuer)
-        late = link.refresh_token.is_not(None) & (link.seen_ns < get_now_ns() - FRESH_NS)
+        late = link.refresh_token.is_not(None) & (link.seen_ns < time.time_ns() - FRESH_NS)
         return list(connection.execute(select(outside_logins).where(mine, late)))
 
     async def _note(self, link: Row[Any], token: str | None, person: Person | None) -> None:

@@ -9,6 +9,7 @@ make-accounts        a new one, without a password of the hub's
 
 import logging
 import re
+import time
 import unicodedata
 from collections.abc import Sequence
 
@@ -21,7 +22,7 @@ from sampan.hub.accounts.names import BadName, is_email
 from sampan.hub.accounts.ownership import NamespaceTaken
 from sampan.hub.accounts.permissions import OrgRole
 from sampan.hub.accounts.schema import access_tokens
-from sampan.hub.accounts.users import Account, get_now_ns
+from sampan.hub.accounts.users import Account
 from sampan.hub.audit.entries import note
 from sampan.hub.company.settings import Link, TeamRule
 from sampan.lib.dataclass import dataclass
@@ -65,11 +66,6 @@ class AdmissionRules:
     issuer: str = ""  # of OpenID Connect: a subject is somebody only together with it
 
 
-class NotKnownHere(Unauthenticated):
-    def __init__(self, name: str) -> None:
-        super().__init__(f"the company knows {name}, but there is no account here for them")
-
-
 class TakenByAnother(Unauthenticated):
     def __init__(self, name: str) -> None:
         super().__init__(
@@ -83,27 +79,12 @@ class NoNameHere(Unauthenticated):
         super().__init__(f"{name or 'nothing'} can't be the name of an account: {reason.message}")
 
 
-class LinkedToAnother(Conflict):
-    def __init__(self, name: str) -> None:
-        super().__init__(f"that person of the company has the account {name} here")
-
-
-class NotLinked(Conflict):
-    def __init__(self, name: str) -> None:
-        super().__init__(f"{name} isn't linked with the company's log-in")
-
-
-class SwitchedOff(Unauthenticated):
-    def __init__(self, name: str) -> None:
-        super().__init__(f"the account {name} is switched off")
-
-
 def admit(
     connection: Connection, rules: AdmissionRules, person: Person, *, chosen_name: str = ""
 ) -> Account:
     """Return the person's account, which is made if need be, as `chosen_name` if that is given.
 
-    Raises NotKnownHere, TakenByAnother, NoNameHere, SwitchedOff.
+    Raises Unauthenticated, TakenByAnother, NoNameHere.
     """
     account = find_linked(connection, rules, person.subject)
     if account is None:
@@ -112,11 +93,11 @@ def admit(
             account = _make(connection, rules, person, chosen_name.strip().lower())
         link_account(connection, rules, person.subject, account)
         if rules.provider == LDAP:
-            users.drop_password(connection, account.id)
+            users.set_hash(connection, account.id, None)
     note_seen(connection, rules.provider, account)
     account = users.get(connection, account.name)
     if not account.is_active:
-        raise SwitchedOff(account.name)
+        raise Unauthenticated(f"the account {account.name} is switched off")
     join_teams(connection, account, person.groups, rules.teams)
     return account
 
@@ -151,10 +132,10 @@ def find_linked(connection: Connection, rules: AdmissionRules, subject: str) -> 
 def link_account(
     connection: Connection, rules: AdmissionRules, subject: str, account: Account
 ) -> None:
-    """Link the account with a subject, replacing its older link. Raises LinkedToAnother."""
+    """Link the account with a subject, replacing its older link. Raises Conflict."""
     holder = find_linked(connection, rules, subject)
     if holder is not None and holder.id != account.id:
-        raise LinkedToAnother(holder.name)
+        raise Conflict(f"that person of the company has the account {holder.name} here")
     provider = rules.provider
     unlink_account(connection, provider, account)
     connection.execute(
@@ -163,7 +144,7 @@ def link_account(
             issuer=rules.issuer,
             subject=subject[:SUBJECT_MOST],
             account_id=account.id,
-            seen_ns=get_now_ns(),
+            seen_ns=time.time_ns(),
         )
     )
     note(connection, "user.linked", account.name, provider=provider)
@@ -176,12 +157,12 @@ def unlink_account(connection: Connection, provider: str, account: Account) -> N
 def release_account(connection: Connection, account: Account) -> None:
     """Detach an account from single sign-on, so that the next person of its name gets it.
 
-    Its access tokens, sessions and administrator's rights are removed. Raises NotLinked.
+    Its access tokens, sessions and administrator's rights are removed. Raises Conflict.
     """
     mine = outside_logins.c.account_id == account.id
     links_gone = connection.execute(delete(outside_logins).where(mine)).rowcount
     if not links_gone:
-        raise NotLinked(account.name)
+        raise Conflict(f"{account.name} isn't linked with the company's log-in")
     connection.execute(delete(access_tokens).filter_by(account_id=account.id))
     users.end_sessions(connection, account.id)
     users.set_flags(
@@ -194,7 +175,7 @@ def note_seen(connection: Connection, provider: str, account: Account) -> None:
     """Record that the provider knows the account's owner now, and end its suspension."""
     mine = (outside_logins.c.provider == provider) & (outside_logins.c.account_id == account.id)
     rested = connection.scalar(select(outside_logins.c.is_gone).where(mine))
-    seen = {"seen_ns": get_now_ns(), "is_gone": False, "is_warned": False}
+    seen = {"seen_ns": time.time_ns(), "is_gone": False, "is_warned": False}
     connection.execute(update(outside_logins).where(mine).values(seen))
     if rested:
         users.set_flags(connection, account.id, is_active=True)
@@ -220,7 +201,9 @@ def _make(
 ) -> Account:
     """Create an account without a password for the person, if the rules allow that."""
     if not rules.make_accounts:
-        raise NotKnownHere(person.name)
+        raise Unauthenticated(
+            f"the company knows {person.name}, but there is no account here for them"
+        )
     name = chosen_name or make_name(person.name) or make_name(person.other_name)
     email = person.email if is_email(person.email) else ""
     try:

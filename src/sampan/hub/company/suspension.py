@@ -9,6 +9,7 @@ when its owner hasn't signed in for `again-days`, until they do. Use of its acce
 count: somebody who left may still have them.
 """
 
+import time
 from collections.abc import Mapping, Sequence
 
 from sqlalchemy import ColumnElement, Connection, select, update
@@ -16,7 +17,7 @@ from sqlalchemy import ColumnElement, Connection, select, update
 from sampan.hub.accounts import access_tokens, users
 from sampan.hub.accounts.login_tables import OIDC, outside_logins
 from sampan.hub.accounts.schema import accounts, organisations, team_members, teams
-from sampan.hub.accounts.users import Account, get_now_ns
+from sampan.hub.accounts.users import Account
 from sampan.hub.company import people
 from sampan.hub.company.people import AdmissionRules, Person
 from sampan.hub.company.settings import TeamRule
@@ -137,7 +138,7 @@ def _list_unseen(
 ) -> list[Account]:
     """Return the active accounts that weren't seen for `days` and have no refresh token."""
     link = outside_logins.c
-    late = (link.seen_ns < get_now_ns() - days * DAY_NS) & link.refresh_token.is_(None)
+    late = (link.seen_ns < time.time_ns() - days * DAY_NS) & link.refresh_token.is_(None)
     unseen = select(link.account_id).where(link.provider == provider, late, *more)
     return [
         account

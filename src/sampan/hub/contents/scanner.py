@@ -26,6 +26,7 @@ from sampan.hub.storage.driver import StorageDriver
 from sampan.lib.concurrency.reader_process import run_reader
 from sampan.lib.concurrency.tasks import repeat
 from sampan.lib.concurrency.workers import Workers
+from sampan.lib.dataclass import dataclass
 from sampan.lib.log import fields
 from sampan.lib.tar.reader import CHUNK
 from sampan.oci.packages.package import Package
@@ -52,22 +53,22 @@ class _Manifest(msgspec.Struct, frozen=True):
     layers: list[_Layer] = []
 
 
+@dataclass(slots=True, eq=False, repr=False)
 class Scanner:
-    def __init__(self, database: HubDatabase, storage: StorageDriver, workers: Workers) -> None:
-        self._database = database
-        self._storage = storage
-        self._workers = workers
+    database: HubDatabase
+    storage: StorageDriver
+    workers: Workers
 
     async def scan_new(self) -> None:
         """Scan all images that haven't been scanned; if cancelled, the present one stays
         unscanned.
         """
-        await self._database.write(_forget_removed)
-        while waiting := await self._database.read(_list_waiting):
+        await self.database.write(_forget_removed)
+        while waiting := await self.database.read(_list_waiting):
             for digest, payload in waiting:
                 found, problem = await self._read(digest, payload)
-                rows = await self._workers.run(_make_rows, digest, found)
-                await self._database.write(partial(_keep, digest, found.release, problem, rows))
+                rows = await self.workers.run(_make_rows, digest, found)
+                await self.database.write(partial(_keep, digest, found.release, problem, rows))
 
     async def _read(self, digest: str, payload: bytes) -> tuple[Contents, str]:
         """Return an image's content, or empty content and the reason why it can't be read."""
@@ -76,7 +77,7 @@ class Scanner:
             if len(layers) > _MOST_LAYERS:
                 raise ScanLimitExceeded(f"it has more than {_MOST_LAYERS} layers")
             feed = partial(self._send, layers[::-1])
-            answer = await run_reader(_READER, workers=self._workers, feed=feed)
+            answer = await run_reader(_READER, workers=self.workers, feed=feed)
             return msgspec.json.decode(answer, type=Contents), ""
         except Unavailable:  # the storage is away: the image is read in the next round
             raise
@@ -88,9 +89,9 @@ class Scanner:
     def _send(self, layers: Sequence[_Layer], reader: BinaryIO) -> None:
         """Write the layers to the reader's process. Blocks."""
         for each in layers:
-            if size := self._storage.find_size(each.digest):
+            if size := self.storage.find_size(each.digest):
                 reader.write(size.to_bytes(SIZE_BYTES, "big"))
-                with self._storage.open(each.digest, 0, size) as source:
+                with self.storage.open(each.digest, 0, size) as source:
                     while piece := source.read(CHUNK):
                         reader.write(piece)
 

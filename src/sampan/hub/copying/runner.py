@@ -23,6 +23,7 @@ from sampan.hub.db.engine import HubDatabase
 from sampan.hub.db.schema import namespaces, repositories, tags
 from sampan.lib.concurrency.tasks import TaskGroup, repeat
 from sampan.lib.concurrency.workers import Workers
+from sampan.lib.dataclass import KW_ONLY, dataclass, field
 from sampan.lib.log import fields
 from sampan.lib.web.proxies import Proxies
 from sampan.oci.reference import Reference
@@ -46,24 +47,17 @@ class _Catalog(msgspec.Struct, frozen=True):
     repositories: list[str] | None = None
 
 
+@dataclass(slots=True, eq=False, repr=False)
 class Runner:
     """Runs copy rules. `own` is the HOST:PORT at which this hub reaches itself."""
 
-    def __init__(
-        self,
-        database: HubDatabase,
-        sealer: SecretSealer,
-        *,
-        own: str,
-        make_token: MakeToken,
-        proxies: Proxies,
-    ) -> None:
-        self._database = database
-        self._sealer = sealer
-        self._own = own
-        self._make_token = make_token
-        self._proxies = proxies
-        self._workers = Workers(2)
+    database: HubDatabase
+    sealer: SecretSealer
+    _: KW_ONLY
+    own: str
+    make_token: MakeToken
+    proxies: Proxies
+    _workers: Workers = field(default_factory=lambda: Workers(2))
 
     async def run(self) -> None:
         """Start rules as they become due, until cancelled; none waits for another's registry."""
@@ -78,10 +72,10 @@ class Runner:
 
     async def _start_due(self, tasks: TaskGroup) -> None:
         """Start a task for each copy rule that is due by its schedule or after a push."""
-        for name in await self._database.read(_find_pushed):
-            await self._database.write(partial(rules.run_now, name=name))
-        while await self._database.read(rules.is_due):
-            if (rule := await self._database.write(rules.claim_due)) is not None:
+        for name in await self.database.read(_find_pushed):
+            await self.database.write(rules.run_now, name=name)
+        while await self.database.read(rules.is_due):
+            if (rule := await self.database.write(rules.claim_due)) is not None:
                 tasks.create_task(self._try_rule(rule))
 
     async def _try_rule(self, rule: CopyRule) -> None:
@@ -106,10 +100,8 @@ class Runner:
         finally:
             renewal.cancel()
         problem = problem or journal.problem
-        await self._database.write(
-            lambda connection: rules.end(
-                connection, rule, copied=journal.copied, problem=problem, log=journal.text
-            )
+        await self.database.write(
+            rules.end, rule, copied=journal.copied, problem=problem, log=journal.text
         )
         log.info(fields("copied", rule=rule.name, tags=journal.copied, problem=problem or None))
 
@@ -117,15 +109,11 @@ class Runner:
         """Store the log and extend the rule's claim every few seconds, until cancelled."""
         while True:
             await asyncio.sleep(RENEW_S / 30)
-            await self._database.write(
-                lambda connection: rules.renew(connection, rule, journal.text)
-            )
+            await self.database.write(rules.renew, rule, journal.text)
 
     async def _copy(self, rule: CopyRule, journal: "_Journal") -> None:
         http = tuple(place.host for place in (rule.source, rule.target) if place.scheme == "http")
-        registries = Registries(
-            RegistrySettings(insecure=(*http, self._own), proxies=self._proxies)
-        )
+        registries = Registries(RegistrySettings(insecure=(*http, self.own), proxies=self.proxies))
         try:
             names = await self._list_names(registries, rule)
             if not names:
@@ -167,7 +155,7 @@ class Runner:
         if not rule.source.is_pattern:
             return [(rule.source.name, rule.target.name)]
         if rule.source.is_here:
-            found = await self._database.read(_list_repositories)
+            found = await self.database.read(_list_repositories)
         else:
             found = await self._read_catalog(registries, rule)
         pairs = ((name, rule.source.match(name)) for name in found)
@@ -201,16 +189,16 @@ class Runner:
         )
 
     def _make_reference(self, place: CopySide, name: str) -> Reference:
-        return Reference(place.host or self._own, name)
+        return Reference(place.host or self.own, name)
 
     def _make_credentials(
         self, rule: CopyRule, place: CopySide, name: str, actions: str
     ) -> Credentials:
         if place.is_here:
-            return Credentials(registry_token=self._make_token(rule.creator, name, actions))
+            return Credentials(registry_token=self.make_token(rule.creator, name, actions))
         if not rule.username:
             return ANONYMOUS
-        return Credentials(username=rule.username, password=self._sealer.open(rule.secret))
+        return Credentials(username=rule.username, password=self.sealer.open(rule.secret))
 
 
 class _Journal:

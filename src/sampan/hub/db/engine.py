@@ -6,10 +6,10 @@
                  that write queue here, too, for one advisory lock: also those of other processes,
                  so that numbers that ascend are committed in their order.
 
-`read` and `write` take a function of one Connection and run it in a worker thread inside one
-transaction. The function holds SQL and decisions only: no files, no network, no awaiting, and it
-may run more than once. It commits when it returns and leaves nothing when it raises.
-`read_now` and `write_now` are the same for code that is in a thread already.
+`read` and `write` take a function of a Connection, with its other arguments, and run it in a worker
+thread inside one transaction. The function holds SQL and decisions only: no files, no network, no
+awaiting, and it may run more than once. It commits when it returns and leaves nothing when it
+raises. `read_now` and `write_now` are the same for code that is in a thread already.
 """
 
 import asyncio
@@ -20,7 +20,7 @@ import threading
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any, Concatenate, ParamSpec, TypeVar
 
 import sqlalchemy
 from sqlalchemy import Connection, Engine, event
@@ -34,7 +34,8 @@ from sampan.lib.sqlitespare import CHECKPOINT_PAGES, keep_spare_pages, reserve_l
 log = logging.getLogger(__name__)
 
 Result = TypeVar("Result")
-Work = Callable[[Connection], Result]
+Given = ParamSpec("Given")
+Work = Callable[Concatenate[Connection, Given], Result]
 
 BUSY_TIMEOUT_S = 30
 ATTEMPTS = 4
@@ -58,13 +59,6 @@ class SharedConnections(Unsupported):
         )
 
 
-class BadValue(InvalidArgument):
-    """A client sent text with a NUL, which PostgreSQL can't store."""
-
-    def __init__(self) -> None:
-        super().__init__("text with characters that can't be stored")
-
-
 def make_default_url(root: Path) -> str:
     """Return the URL of the SQLite database in the hub's root folder."""
     return f"sqlite:///{root / 'hub.db'}"
@@ -84,24 +78,32 @@ class HubDatabase:
     def is_sqlite(self) -> bool:
         return self._engine.dialect.name == "sqlite"
 
-    async def read(self, work: Work[Result]) -> Result:
-        return await self._workers.run(self.read_now, work)
+    async def read(
+        self, work: Work[Given, Result], /, *args: Given.args, **named: Given.kwargs
+    ) -> Result:
+        return await self._workers.run(self.read_now, lambda each: work(each, *args, **named))
 
-    async def write(self, work: Work[Result]) -> Result:
+    async def write(
+        self, work: Work[Given, Result], /, *args: Given.args, **named: Given.kwargs
+    ) -> Result:
         async with self._turn:
-            return await self._workers.run(self.write_now, work)
+            return await self._workers.run(self.write_now, lambda each: work(each, *args, **named))
 
-    def read_now(self, work: Work[Result]) -> Result:
+    def read_now(
+        self, work: Work[Given, Result], /, *args: Given.args, **named: Given.kwargs
+    ) -> Result:
         """Run `work` in a read transaction in this thread, with retries."""
-        return self._run_with_retries(work, writes=False)
+        return self._run_with_retries(lambda each: work(each, *args, **named), writes=False)
 
-    def write_now(self, work: Work[Result]) -> Result:
+    def write_now(
+        self, work: Work[Given, Result], /, *args: Given.args, **named: Given.kwargs
+    ) -> Result:
         """Run `work` in a write transaction in this thread, with retries."""
         with self._writer:
             self._written += 1
             if self._written % SPARE_EVERY == 0:
                 self._keep_spare_pages()
-            return self._run_with_retries(work, writes=True)
+            return self._run_with_retries(lambda each: work(each, *args, **named), writes=True)
 
     def keep_spare(self) -> None:
         """Reserve pages and log space, so that SQLite can still delete rows on a full disk."""
@@ -123,7 +125,7 @@ class HubDatabase:
         finally:
             connection.close()
 
-    def _run_with_retries(self, work: Work[Result], *, writes: bool) -> Result:
+    def _run_with_retries(self, work: Work[[], Result], *, writes: bool) -> Result:
         """Run a transaction, again if a deadlock or a lost connection ended it."""
         for attempt in range(1, ATTEMPTS + 1):
             try:
@@ -132,10 +134,10 @@ class HubDatabase:
                 if attempt == ATTEMPTS or not _is_worth_repeating(error):
                     raise DatabaseUnavailable(error) from error
             except DataError as error:  # PostgreSQL's; SQLite takes and finds such text
-                raise BadValue from error
+                raise InvalidArgument("text with characters that can't be stored") from error
         raise AssertionError
 
-    def _run_once(self, work: Work[Result], *, writes: bool) -> Result:
+    def _run_once(self, work: Work[[], Result], *, writes: bool) -> Result:
         """Run `work` in one transaction, which takes the write lock if `writes`."""
         with self._engine.connect() as connection:
             if writes:

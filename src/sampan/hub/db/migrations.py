@@ -52,6 +52,16 @@ class NewerSchema(Conflict):
         )
 
 
+def make_step(*statements: str) -> Step:
+    """Return a step that runs these statements of SQL."""
+
+    def run(connection: Connection) -> None:
+        for statement in statements:
+            connection.exec_driver_sql(statement)
+
+    return run
+
+
 def migrate(database: HubDatabase, parts: Sequence[SchemaPart]) -> None:
     """Create or upgrade the tables of `parts`; later ones may refer to earlier ones."""
 

@@ -36,7 +36,7 @@ from sqlalchemy import (
 )
 from sqlalchemy.types import TypeEngine
 
-from sampan.hub.db.migrations import SchemaPart
+from sampan.hub.db.migrations import SchemaPart, make_step
 from sampan.hub.tidying.pattern_migration import renew_rules
 
 metadata = MetaData()  # of all parts of the hub: accounts and webhooks add theirs
@@ -226,21 +226,17 @@ audit_log = Table(
 )
 
 
-def _add_quota(connection: Connection) -> None:
-    """Migrate the schema: add the storage quota column to namespaces."""
-    connection.exec_driver_sql("ALTER TABLE namespaces ADD COLUMN quota_bytes BIGINT")
-
-
-def _add_pending(connection: Connection) -> None:
-    """Migrate the schema: add the columns `is_pending` and `is_released`."""
-    for table, column in (
-        ("repositories", "is_pending"),
-        ("manifests", "is_released"),
-        ("repository_blobs", "is_released"),
-    ):
-        connection.exec_driver_sql(
-            f"ALTER TABLE {table} ADD COLUMN {column} BOOLEAN DEFAULT false NOT NULL"
-        )
+_ADD_QUOTA = make_step("ALTER TABLE namespaces ADD COLUMN quota_bytes BIGINT")
+_ADD_PENDING = make_step(
+    "ALTER TABLE repositories ADD COLUMN is_pending BOOLEAN DEFAULT false NOT NULL",
+    "ALTER TABLE manifests ADD COLUMN is_released BOOLEAN DEFAULT false NOT NULL",
+    "ALTER TABLE repository_blobs ADD COLUMN is_released BOOLEAN DEFAULT false NOT NULL",
+)
+_ADD_RULES = make_step(
+    "ALTER TABLE namespaces ADD COLUMN retention TEXT",
+    "ALTER TABLE repositories ADD COLUMN immutable_tags TEXT",
+    "ALTER TABLE repositories ADD COLUMN retention TEXT",
+)
 
 
 def _add_former_names(connection: Connection) -> None:
@@ -258,16 +254,6 @@ def _add_former_names(connection: Connection) -> None:
     connection.exec_driver_sql(
         "CREATE INDEX former_names_by_repository ON former_names (repository_id)"
     )
-
-
-def _add_rules(connection: Connection) -> None:
-    """Migrate the schema: add the columns for retention rules and immutable tags."""
-    for table, column in (
-        ("namespaces", "retention"),
-        ("repositories", "immutable_tags"),
-        ("repositories", "retention"),
-    ):
-        connection.exec_driver_sql(f"ALTER TABLE {table} ADD COLUMN {column} TEXT")
 
 
 def _add_audit_log(connection: Connection) -> None:
@@ -299,5 +285,5 @@ PART = SchemaPart(
         push_events,
         audit_log,
     ),
-    steps=(_add_quota, _add_pending, _add_former_names, _add_rules, _add_audit_log, renew_rules),
+    steps=(_ADD_QUOTA, _ADD_PENDING, _add_former_names, _ADD_RULES, _add_audit_log, renew_rules),
 )

@@ -24,6 +24,7 @@ from sampan.hub.v2.errors import convert_error
 from sampan.hub.v2.names import get_algorithm, make_hasher
 from sampan.lib.concurrency.tasks import TaskGroup
 from sampan.lib.concurrency.workers import Workers
+from sampan.lib.dataclass import dataclass, field
 from sampan.registry.failures import BlobCorrupt
 from sampan.registry.fetcher import stream_blob
 
@@ -68,14 +69,14 @@ class Download:
         return self._shown
 
 
+@dataclass(slots=True, eq=False, repr=False)
 class Downloads:
     """The downloads under way, by registry, repository and digest."""
 
-    def __init__(self, remote: UpstreamClient, shelf: Shelf, workers: Workers) -> None:
-        self._remote = remote
-        self._shelf = shelf
-        self._workers = workers
-        self._running: dict[tuple[str, str, str], Download] = {}
+    remote: UpstreamClient
+    shelf: Shelf
+    workers: Workers
+    _running: dict[tuple[str, str, str], Download] = field(default_factory=dict)
 
     def join(self, tasks: TaskGroup, upstream: Upstream, name: str, digest: str) -> Download:
         """Return the blob's download, starting it in `tasks` if none is under way."""
@@ -90,7 +91,7 @@ class Downloads:
         """Fetch the blob unless it is cached, then report the outcome to the waiting clients."""
         failure: SampanError | None = None
         try:
-            if await self._workers.run(self._shelf.find_size, digest) is None:
+            if await self.workers.run(self.shelf.find_size, digest) is None:
                 await self._fetch(download, upstream, name, digest)
         except Exception as error:  # noqa: BLE001 - the boundary of the task: told to its clients
             failure = convert_error(error, what=f"mirror {upstream.name}/{name} {digest}")
@@ -100,10 +101,10 @@ class Downloads:
 
     async def _fetch(self, download: Download, upstream: Upstream, name: str, digest: str) -> None:
         """Download the blob into the cache, reporting progress and verifying its digest."""
-        repository, descriptor = await self._remote.find_blob(upstream, name, digest)
+        repository, descriptor = await self.remote.find_blob(upstream, name, digest)
         size = descriptor.size
-        await self._workers.run(self._shelf.make_room, size)
-        number, text = tempfile.mkstemp(dir=self._shelf.staging)
+        await self.workers.run(self.shelf.make_room, size)
+        number, text = tempfile.mkstemp(dir=self.shelf.staging)
         path, hashed = Path(text), make_hasher(get_algorithm(digest))
 
         def write(piece: bytes) -> None:
@@ -124,13 +125,13 @@ class Downloads:
                         waiting += chunk
                         end += len(chunk)
                         if len(waiting) >= PIECE_BYTES and end < size:
-                            await self._workers.run(write, bytes(waiting))
+                            await self.workers.run(write, bytes(waiting))
                             waiting.clear()
                             await download.change(partial(download.show, end))
-                await self._workers.run(write, bytes(waiting))
+                await self.workers.run(write, bytes(waiting))
             if f"{get_algorithm(digest)}:{hashed.hexdigest()}" != digest:
                 raise BlobCorrupt(digest=digest)
-            await self._workers.run(self._shelf.put, digest, path)
+            await self.workers.run(self.shelf.put, digest, path)
             await download.change(lambda: download.show(size))
         finally:
-            await self._workers.run(path.unlink, missing_ok=True)
+            await self.workers.run(path.unlink, missing_ok=True)

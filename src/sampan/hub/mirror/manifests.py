@@ -19,6 +19,7 @@ from sampan.hub.v2.errors import ManifestUnknown, RegistryFailure
 from sampan.hub.v2.names import compute_digest, get_algorithm, is_digest
 from sampan.lib.concurrency.locks import KeyedLocks
 from sampan.lib.concurrency.workers import Workers
+from sampan.lib.dataclass import KW_ONLY, dataclass, field
 from sampan.lib.log import fields
 from sampan.registry.client import is_missing
 from sampan.registry.failures import BlobCorrupt, ErrorAnswer, NoBasicCredentials, Unreachable
@@ -36,11 +37,7 @@ class UpstreamBusy(RegistryFailure):
 
     def __init__(self, name: str, wait_s: float | None) -> None:
         super().__init__(f"{name} has had too many requests of this mirror")
-        self._wait_s = wait_s
-
-    @property
-    def headers(self) -> dict[str, str]:
-        return {} if self._wait_s is None else {"Retry-After": str(int(self._wait_s) + 1)}
+        self.headers = {} if wait_s is None else {"Retry-After": str(int(wait_s) + 1)}
 
 
 class UpstreamFailed(RegistryFailure):
@@ -67,25 +64,18 @@ def explain(upstream: Upstream, error: SampanError | TimeoutError) -> SampanErro
     return error
 
 
+@dataclass(slots=True, eq=False, repr=False)
 class Manifests:
     """The cache of manifests. A tag is fresh for `age_s`; `clock` is Unix time."""
 
-    def __init__(
-        self,
-        remote: UpstreamClient,
-        shelf: Shelf,
-        workers: Workers,
-        *,
-        age_s: int,
-        clock: Callable[[], float] = time.time,
-    ) -> None:
-        self._remote = remote
-        self._shelf = shelf
-        self._workers = workers
-        self._age_s = age_s
-        self._clock = clock
-        self._asking = KeyedLocks()
-        self._resting: dict[str, float] = {}  # registry -> until when it is left alone
+    remote: UpstreamClient
+    shelf: Shelf
+    workers: Workers
+    _: KW_ONLY
+    age_s: int
+    clock: Callable[[], float] = time.time
+    _asking: KeyedLocks = field(default_factory=KeyedLocks)
+    _resting: dict[str, float] = field(default_factory=dict)  # until when, by registry
 
     async def get(self, upstream: Upstream, name: str, reference: str) -> Kept:
         """Return a manifest, from the cache or upstream. Raises ManifestUnknown, UpstreamBusy,
@@ -93,7 +83,7 @@ class Manifests:
         """
         key = f"{upstream.name}/{name}@{reference}"
         async with self._asking.hold(key):  # who asks for the same waits for one answer
-            kept = await self._workers.run(self._shelf.find, key)
+            kept = await self.workers.run(self.shelf.find, key)
             if kept is not None and self._is_good(upstream, kept[0], reference):
                 return kept
             try:
@@ -109,13 +99,13 @@ class Manifests:
                     raise explain(upstream, error) from error
                 reason = str(error) or "no answer"
                 log.warning(fields("mirror: answered with a copy", image=key, reason=reason))
-                self._resting[upstream.name] = self._clock() + REST_S
+                self._resting[upstream.name] = self.clock() + REST_S
                 return kept
 
     def _is_good(self, upstream: Upstream, named: CachedReference, reference: str) -> bool:
         """Return whether the cached reference may be served without asking the upstream."""
-        now = self._clock()
-        is_fresh = 0 <= now - named.asked_s < self._age_s
+        now = self.clock()
+        is_fresh = 0 <= now - named.asked_s < self.age_s
         return is_digest(reference) or is_fresh or now < self._resting.get(upstream.name, 0.0)
 
     async def _renew(
@@ -123,20 +113,20 @@ class Manifests:
     ) -> Kept:
         """Ask the upstream for the tag's digest; keep the cached manifest or fetch the new."""
         named, payload = kept
-        if await self._remote.ask_digest(upstream, name, reference) != named.digest:
+        if await self.remote.ask_digest(upstream, name, reference) != named.digest:
             return await self._fetch(upstream, name, reference, key)
-        named = CachedReference(named.digest, named.media_type, self._clock())
-        await self._workers.run(self._shelf.keep, key, named)
+        named = CachedReference(named.digest, named.media_type, self.clock())
+        await self.workers.run(self.shelf.keep, key, named)
         return named, payload
 
     async def _fetch(self, upstream: Upstream, name: str, reference: str, key: str) -> Kept:
-        payload, media_type, told = await self._remote.read_manifest(upstream, name, reference)
+        payload, media_type, told = await self.remote.read_manifest(upstream, name, reference)
         wanted = reference if is_digest(reference) else told
         digest = compute_digest(payload, get_algorithm(wanted) if wanted else "sha256")
         if wanted and digest != wanted:
             raise BlobCorrupt(digest=wanted)
-        named = CachedReference(digest, media_type, self._clock())
-        await self._workers.run(self._shelf.keep, key, named, payload)
+        named = CachedReference(digest, media_type, self.clock())
+        await self.workers.run(self.shelf.keep, key, named, payload)
         if not is_digest(reference):  # clients go on by digest
-            await self._workers.run(self._shelf.keep, f"{upstream.name}/{name}@{digest}", named)
+            await self.workers.run(self.shelf.keep, f"{upstream.name}/{name}@{digest}", named)
         return named, payload

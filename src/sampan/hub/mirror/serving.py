@@ -171,7 +171,7 @@ class Mirror:
 
     async def _is_own(self, name: str) -> bool:
         """Return whether the hub itself has a repository of this name."""
-        found = await self._database.read(lambda connection: repositories.find_id(connection, name))
+        found = await self._database.read(repositories.find_id, name)
         return found is not None
 
     async def _answer(self, request: web.Request, asked: MirrorRequest) -> web.StreamResponse:

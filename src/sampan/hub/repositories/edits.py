@@ -3,12 +3,12 @@
 Every function runs inside the caller's transaction, so that what was decided still holds.
 """
 
+import time
 from collections.abc import Sequence
 
 from sqlalchemy import Connection, delete, func, insert, select, update
 
 from sampan.errors import Denied, NotFound
-from sampan.hub.accounts import users
 from sampan.hub.accounts.names import check_description, check_overview
 from sampan.hub.accounts.permissions import Right
 from sampan.hub.accounts.quota_settings import DefaultQuotas, check_private, find_quota
@@ -34,11 +34,6 @@ class TagNotFound(NotFound):
         super().__init__(f"no such tag: {path}:{tag}")
 
 
-class ReadOnlyToken(Denied):
-    def __init__(self) -> None:
-        super().__init__("this access token leaves no stars")
-
-
 def create(
     connection: Connection,
     caller: Principal,
@@ -50,7 +45,7 @@ def create(
     full_description: str = "",
     plan: DefaultQuotas,
 ) -> HubRepository:
-    """Create a repository, if the caller may. Raises BadName, RepositoryExists, NotAllowed,
+    """Create a repository, if the caller may. Raises BadName, AlreadyExists, NotAllowed,
     NamespaceNotFound, PrivateFull.
     """
     path = f"{namespace}/{name}"
@@ -82,7 +77,7 @@ def edit(
     plan: DefaultQuotas,
 ) -> None:
     """Change the settings that aren't None. Raises BadName, PrivateFull."""
-    values: dict[str, object] = {"updated_ns": users.get_now_ns()}
+    values: dict[str, object] = {"updated_ns": time.time_ns()}
     if description is not None:
         values["description"] = check_description(description)
     if full_description is not None:
@@ -120,7 +115,7 @@ def remove_tags(
     plan: DefaultQuotas,
     room: DiskRoom,
 ) -> None:
-    """Raises TagNotFound, TagImmutable."""
+    """Raises TagNotFound, Denied."""
     check_removal(connection, found.id, names)
     releases_now = room.is_short() or find_quota(connection, found.namespace, plan) is not None
     for name in names:
@@ -131,15 +126,15 @@ def remove_tags(
 def set_star(
     connection: Connection, caller: Principal, namespace: str, name: str, *, on: bool
 ) -> None:
-    """Add or remove the caller's star. Raises RepositoryNotFound, ReadOnlyToken."""
+    """Add or remove the caller's star. Raises RepositoryNotFound, Denied."""
     repository_id = require_readable(connection, caller, namespace, name).repository.id
     if not caller.may_write or caller.is_organisation:  # after looking: a hidden one stays hidden
-        raise ReadOnlyToken
+        raise Denied("this access token leaves no stars")
     connection.execute(delete(stars).filter_by(repository_id=repository_id, account_id=caller.id))
     if on:
         connection.execute(
             insert(stars).values(
-                repository_id=repository_id, account_id=caller.id, starred_ns=users.get_now_ns()
+                repository_id=repository_id, account_id=caller.id, starred_ns=time.time_ns()
             )
         )
     count = select(func.count()).where(stars.c.repository_id == repository_id).scalar_subquery()

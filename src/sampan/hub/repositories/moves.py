@@ -3,10 +3,11 @@
 Every function runs inside the caller's transaction.
 """
 
+import time
+
 from sqlalchemy import Connection, delete, insert, select, update
 
 from sampan.errors import AlreadyExists, NotFound
-from sampan.hub.accounts import users
 from sampan.hub.accounts.names import check_repository
 from sampan.hub.accounts.permissions import Right, decide
 from sampan.hub.accounts.quota_settings import DefaultQuotas, check_private, check_storage
@@ -25,11 +26,6 @@ from sampan.hub.db.schema import former_names, namespaces, repositories
 from sampan.hub.v2.repositories import ensure_namespace
 
 
-class RepositoryExists(AlreadyExists):
-    def __init__(self, path: str) -> None:
-        super().__init__(f"there is a repository {path} already")
-
-
 class NamespaceNotFound(NotFound):
     def __init__(self, name: str) -> None:
         super().__init__(f"no such account or organisation: {name}")
@@ -40,7 +36,7 @@ def rename(
 ) -> HubRepository:
     """Rename a repository within its namespace.
 
-    Raises RepositoryNotFound, NotAllowed, BadName, RepositoryExists.
+    Raises RepositoryNotFound, NotAllowed, BadName, AlreadyExists.
     """
     found = require_right(connection, caller, namespace, name, Right.EDIT).repository
     if to == found.name:
@@ -64,7 +60,7 @@ def transfer(
 
     Roles of the old owner's teams end. Webhooks and builds go on, in the new owner's name where
     who set them up has lost the right. Raises RepositoryNotFound, NotAllowed, NamespaceNotFound,
-    RepositoryExists, PrivateFull, StorageFull.
+    AlreadyExists, PrivateFull, StorageFull.
     """
     found = require_right(connection, caller, namespace, name, Right.EDIT).repository
     if to == found.namespace:
@@ -100,7 +96,7 @@ def _move(
     connection.execute(
         delete(repositories).filter_by(namespace_id=owner, name=name)
     )  # by a push that brought nothing yet
-    values = {"namespace_id": owner, "name": name, "updated_ns": users.get_now_ns()}
+    values = {"namespace_id": owner, "name": name, "updated_ns": time.time_ns()}
     connection.execute(update(repositories).filter_by(id=found.id).values(values))
     connection.execute(
         insert(former_names).values(
@@ -116,7 +112,7 @@ def check_name_is_free(
     """Check that the caller may create a repository of this name, and that none has it.
 
     If it is a repository's former name, it stops leading there. Raises BadName, NotAllowed,
-    NamespaceNotFound, RepositoryExists.
+    NamespaceNotFound, AlreadyExists.
     """
     check_repository(name)
     path = f"{namespace}/{name}"
@@ -131,4 +127,4 @@ def check_name_is_free(
             raise NamespaceNotFound(namespace)
         raise MissingRight(path, Right.CREATE)
     if found is not None:
-        raise RepositoryExists(path)
+        raise AlreadyExists(f"there is a repository {path} already")

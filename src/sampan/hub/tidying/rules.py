@@ -26,21 +26,11 @@ from sampan.hub.tidying.retention import Retention, check, check_patterns
 EVERY = ".*"
 
 
-class NotGoverning(Denied):
-    def __init__(self, namespace: str) -> None:
-        super().__init__(f"only owners set rules for {namespace}")
-
-
-class TagImmutable(Denied):
-    def __init__(self, tag: str) -> None:
-        super().__init__(f"the tag {tag} is immutable in this repository: push under another one")
-
-
 def check_governs(connection: Connection, caller: Principal, namespace: str) -> None:
-    """Raise NotGoverning unless the caller owns the account or organisation."""
+    """Raise Denied unless the caller owns the account or organisation."""
     _, facts = read_standing(connection, caller, namespace, "-")  # no repository is called so
     if find_level(facts)[0] < Level.OWNER:
-        raise NotGoverning(namespace)
+        raise Denied(f"only owners set rules for {namespace}")
 
 
 def parse_immutable(stored: str | None) -> tuple[str, ...]:
@@ -77,7 +67,7 @@ def list_fitting(connection: Connection, repository_id: int, patterns: Sequence[
 
 
 def check_move(connection: Connection, repository_id: int, name: str, digest: str) -> None:
-    """Raise TagImmutable if an immutable tag would move to another digest."""
+    """Raise Denied if an immutable tag would move to another digest."""
     mine = (tags.c.repository_id == repository_id) & (tags.c.name == name)
     before = connection.scalar(select(tags.c.digest).where(mine))
     if before not in {None, digest}:
@@ -85,11 +75,11 @@ def check_move(connection: Connection, repository_id: int, name: str, digest: st
 
 
 def check_removal(connection: Connection, repository_id: int, names: Sequence[str]) -> None:
-    """Raise TagImmutable if one of the tags is immutable."""
+    """Raise Denied if one of the tags is immutable."""
     patterns = read_immutable(connection, repository_id)
     for name in names:
         if matches_any(name, patterns):
-            raise TagImmutable(name)
+            raise Denied(f"the tag {name} is immutable in this repository: push under another one")
 
 
 def read_retention(connection: Connection, repository_id: int) -> Retention | None:

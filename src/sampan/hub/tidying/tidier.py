@@ -5,7 +5,6 @@ Only tags are removed; the garbage collection takes their images later.
 
 import logging
 import time
-from functools import partial
 
 from sqlalchemy import Connection, select
 
@@ -103,8 +102,8 @@ class Tidier:
     def apply(self, path: str = "") -> dict[str, list[str]]:
         """Remove the tags that no rule keeps, and return them by repository."""
         found: dict[str, list[str]] = {}
-        for each in self._database.read_now(lambda connection: find_ruled(connection, path)):
-            if gone := self._database.write_now(partial(self._tidy, ruled=each)):
+        for each in self._database.read_now(find_ruled, path):
+            if gone := self._database.write_now(self._tidy, ruled=each):
                 found[each.path] = gone
                 log.info(fields("tags removed by rule", repository=each.path, count=len(gone)))
         return found

@@ -12,19 +12,8 @@ from typing import Literal, Protocol
 from aiohttp import web
 
 from sampan.errors import Unauthenticated
-from sampan.lib.dataclass import dataclass
 
 Action = Literal["pull", "push", "delete"]
-
-
-@dataclass(frozen=True, slots=True)
-class RegistryCaller:
-    """The caller; `name` is None for anonymous, and `is_admin` marks an administrator of the
-    hub.
-    """
-
-    name: str | None = None
-    is_admin: bool = False
 
 
 class Challenged(Unauthenticated):
@@ -38,14 +27,12 @@ class Challenged(Unauthenticated):
 class Access(Protocol):
     """Checks rights, on the event loop and before the request's body is read."""
 
-    async def authenticate(self, request: web.Request) -> RegistryCaller:
-        """Return the caller of `GET /v2/`. Raises Challenged without good credentials."""
+    async def authenticate(self, request: web.Request) -> str | None:
+        """Return the name of the caller of `GET /v2/`, None if anonymous. Raises Challenged."""
         ...
 
-    async def require(
-        self, request: web.Request, repository: str, action: Action
-    ) -> RegistryCaller:
-        """Return the caller if they may do the action. Raises Challenged, Denied, NotFound."""
+    async def require(self, request: web.Request, repository: str, action: Action) -> str | None:
+        """Return the caller's name if they may do that. Raises Challenged, Denied, NotFound."""
         ...
 
     async def may_list(self, request: web.Request, repositories: Sequence[str]) -> frozenset[str]:
@@ -56,13 +43,11 @@ class Access(Protocol):
 class AllowAll:
     """A hub without accounts: everybody may do everything."""
 
-    async def authenticate(self, request: web.Request) -> RegistryCaller:
-        return RegistryCaller()
+    async def authenticate(self, request: web.Request) -> str | None:
+        return None
 
-    async def require(
-        self, request: web.Request, repository: str, action: Action
-    ) -> RegistryCaller:
-        return RegistryCaller()
+    async def require(self, request: web.Request, repository: str, action: Action) -> str | None:
+        return None
 
     async def may_list(self, request: web.Request, repositories: Sequence[str]) -> frozenset[str]:
         return frozenset(repositories)

@@ -23,6 +23,7 @@ from sampan.errors import Unavailable
 from sampan.hub.accounts.quota_settings import StorageFull
 from sampan.hub.db.engine import HubDatabase
 from sampan.hub.db.locks import SweepLock
+from sampan.hub.db.rows import has_rows
 from sampan.hub.db.schema import (
     ARRIVING,
     BLOB,
@@ -38,7 +39,7 @@ from sampan.hub.storage.driver import StorageDriver
 from sampan.hub.v2 import repositories
 from sampan.hub.v2.errors import BlobUnknown, NameUnknown, NotOffered
 from sampan.lib.concurrency.workers import Workers
-from sampan.lib.dataclass import dataclass
+from sampan.lib.dataclass import dataclass, field
 
 RENEW_SHARE = 4  # a lease is renewed when a quarter of it has gone
 
@@ -56,62 +57,39 @@ class VerifiedUpload:
     upload: str = ""
 
 
-class BlobInUse(NotOffered):
-    def __init__(self, digest: str) -> None:
-        super().__init__("blob is referenced by a manifest of this repository", digest=digest)
-
-
 class BlobBeingRemoved(Unavailable):
     def __init__(self, digest: str) -> None:
         super().__init__(f"blob {digest} is being removed: try again")
 
 
+@dataclass(slots=True, eq=False, repr=False, kw_only=True)
 class Blobs:
     """Commits blobs and links them to repositories. `lease_s` is the garbage collection's."""
 
-    def __init__(
-        self,
-        *,
-        database: HubDatabase,
-        storage: StorageDriver,
-        sweep: SweepLock,
-        workers: Workers,
-        lease_s: int,
-    ) -> None:
-        self._database = database
-        self._storage = storage
-        self._sweep = sweep
-        self._workers = workers
-        self._renew_ns = lease_s * 1_000_000_000 // RENEW_SHARE
-        self._committing: Counter[str] = Counter()
+    database: HubDatabase
+    storage: StorageDriver
+    sweep: SweepLock
+    workers: Workers
+    lease_s: int
+    _committing: Counter[str] = field(default_factory=Counter)
 
-    async def get_size(self, repository: str, digest: str) -> int:
-        """Return the size of a blob that the repository may read. Raises BlobUnknown."""
-        found = await self._database.read(
-            lambda connection: repositories.find_link(connection, repository, digest)
-        )
-        if found is None:
-            raise BlobUnknown(digest)
-        return found.size
+    async def get_size(self, repository: str, digest: str, *, renews: bool) -> int:
+        """Return the size of a blob that the repository may read. Raises BlobUnknown.
 
-    async def get_size_for_push(self, repository: str, digest: str) -> int:
-        """Like `get_size`, and renew the blob's lease, since a push may now rely on it."""
+        With `renews` the blob's lease is renewed, since a push may now rely on it.
+        """
 
         def renew(connection: Connection) -> bool:
-            repository_id = repositories.find_id(connection, repository)
-            return repository_id is not None and repositories.touch_link(
-                connection, repository_id, digest
-            )
+            found = repositories.find_id(connection, repository)
+            return found is not None and repositories.touch_link(connection, found, digest)
 
-        found = await self._database.read(
-            lambda connection: repositories.find_link(connection, repository, digest)
-        )
-        if found is None:
+        link = await self.database.read(repositories.find_link, repository, digest)
+        if link is None:
             raise BlobUnknown(digest)
-        is_old = found.touched_ns < time.time_ns() - self._renew_ns
-        if (is_old or found.is_released) and not await self._database.write(renew):
+        is_old = link.touched_ns < time.time_ns() - self.lease_s * 10**9 // RENEW_SHARE
+        if renews and (is_old or link.is_released) and not await self.database.write(renew):
             raise BlobUnknown(digest)
-        return found.size
+        return link.size
 
     async def commit(self, wanted: VerifiedUpload, staged: Path, check: Check) -> None:
         """Store a checked file as a blob of the repository; the file is gone afterwards.
@@ -123,7 +101,7 @@ class Blobs:
             await self._commit(wanted, staged, check)
         except (NameUnknown, StorageFull):
             if self._committing[wanted.digest] == 1:
-                await self._workers.run(self._take_away, wanted.digest)
+                await self.workers.run(self._take_away, wanted.digest)
             raise
         finally:
             self._committing[wanted.digest] -= 1
@@ -133,37 +111,33 @@ class Blobs:
     async def _commit(self, wanted: VerifiedUpload, staged: Path, check: Check) -> None:
         """Store the staged upload as a blob and link it; `check` can veto the link."""
         digest = wanted.digest
-        state = await self._database.write(lambda connection: _claim(connection, wanted))
+        state = await self.database.write(_claim, wanted)
         if state == DELETING:
-            await self._workers.run(self._wait_for_sweep)
-            state = await self._database.write(lambda connection: _claim(connection, wanted))
+            await self.workers.run(self._wait_for_sweep)
+            state = await self.database.write(_claim, wanted)
         if state == DELETING:
             raise BlobBeingRemoved(digest)
-        await self._workers.run(self._keep, digest, staged, wanted.size, is_known=state == LIVE)
+        await self.workers.run(self._keep, digest, staged, wanted.size, is_known=state == LIVE)
 
         def publish(connection: Connection) -> bool:
             is_published = _publish(connection, wanted)
             check(connection)
             return is_published
 
-        if not await self._database.write(publish):
+        if not await self.database.write(publish):
             raise BlobBeingRemoved(digest)
 
     def _take_away(self, digest: str) -> None:
         """Remove a blob that was claimed and never published, in the steps that gc takes."""
         linked = exists().where(repository_blobs.c.digest == blobs.c.digest)
         mine = (blobs.c.digest == digest) & (blobs.c.state == ARRIVING) & ~linked
-        with self._sweep.hold():
-            marked = self._database.write_now(
-                lambda connection: (
-                    connection.execute(update(blobs).where(mine).values(state=DELETING)).rowcount
-                )
-            )
-            if not marked:
+        mark = update(blobs).where(mine).values(state=DELETING)
+        with self.sweep.hold():
+            if not self.database.write_now(lambda connection: connection.execute(mark).rowcount):
                 return
-            self._storage.remove(digest)
+            self.storage.remove(digest)
             gone = delete(blobs).filter_by(digest=digest, state=DELETING)
-            self._database.write_now(lambda connection: connection.execute(gone))
+            self.database.write_now(lambda connection: connection.execute(gone))
 
     async def mount(
         self, ensure: repositories.Ensure, digest: str, source: str, check: Check
@@ -182,33 +156,36 @@ class Blobs:
             check(connection)
             return True
 
-        return await self._database.write(run)
+        return await self.database.write(run)
 
     async def unlink(self, repository: str, digest: str) -> None:
-        """Raises BlobUnknown, or BlobInUse while a manifest of the repository needs the blob."""
+        """Raises BlobUnknown, or NotOffered while a manifest of the repository needs the blob."""
 
         def run(connection: Connection) -> None:
             repository_id = repositories.get_id(connection, repository)
             if not repositories.touch_link(connection, repository_id, digest):
                 raise BlobUnknown(digest)
-            if _is_needed(connection, repository_id, digest):
-                raise BlobInUse(digest)
+            needed = {"repository_id": repository_id, "target_digest": digest, "kind": BLOB}
+            if has_rows(connection, select(manifest_references).filter_by(**needed)):
+                raise NotOffered(
+                    "blob is referenced by a manifest of this repository", digest=digest
+                )
             connection.execute(
                 delete(repository_blobs).filter_by(repository_id=repository_id, digest=digest)
             )
 
-        await self._database.write(run)
+        await self.database.write(run)
 
     def _keep(self, digest: str, staged: Path, size: int, *, is_known: bool) -> None:
         """Move the staged file into the storage, or delete it if the blob is there already."""
-        if is_known and self._storage.find_size(digest) == size:
+        if is_known and self.storage.find_size(digest) == size:
             staged.unlink(missing_ok=True)
         else:  # also what should be there and isn't: pushing again mends it
-            self._storage.put(digest, staged)
+            self.storage.put(digest, staged)
 
     def _wait_for_sweep(self) -> None:
         """Block until the garbage collection has removed its current batch of blobs."""
-        with self._sweep.hold():
+        with self.sweep.hold():
             pass
 
 
@@ -248,16 +225,5 @@ def _publish(connection: Connection, wanted: VerifiedUpload) -> bool:
 
 def _check_there(connection: Connection, wanted: VerifiedUpload) -> None:
     """Raise NameUnknown if the repository was removed meanwhile."""
-    row = repository_rows.c.id == wanted.repository_id
-    if connection.execute(select(repository_rows.c.id).where(row)).first() is None:
+    if not has_rows(connection, select(repository_rows).filter_by(id=wanted.repository_id)):
         raise NameUnknown(wanted.repository)
-
-
-def _is_needed(connection: Connection, repository_id: int, digest: str) -> bool:
-    """Return whether a manifest of the repository refers to the blob."""
-    found = connection.execute(
-        select(manifest_references.c.manifest_digest)
-        .filter_by(repository_id=repository_id, target_digest=digest, kind=BLOB)
-        .limit(1)
-    ).first()
-    return found is not None

@@ -1,10 +1,12 @@
 """One request to the registry, and the parts that its endpoints work with."""
 
 from aiohttp import web
+from sqlalchemy import Connection
 
 from sampan.hub.db.engine import HubDatabase
 from sampan.hub.storage.driver import StorageDriver
-from sampan.hub.v2.access import Access, Action, RegistryCaller
+from sampan.hub.v2 import repositories
+from sampan.hub.v2.access import Access, Action
 from sampan.hub.v2.blobs import Blobs
 from sampan.hub.v2.disk_reserve import DiskRoom
 from sampan.hub.v2.names import RequestTarget
@@ -42,10 +44,15 @@ class RegistryCall:
     target: RequestTarget
     parts: RegistryParts
 
-    async def require(self, action: Action) -> RegistryCaller:
-        """Return the caller if they may do the action on the repository; raise otherwise."""
+    async def require(self, action: Action) -> str | None:
+        """Return the caller's name if they may do the action on the repository; raise otherwise."""
         access = self.parts.access
         return await access.require(self.request, self.target.repository, action)
+
+    def ensure_repository(self, connection: Connection) -> int:
+        """Create the call's repository if it is missing, and return its id."""
+        is_private = self.parts.private_by_default
+        return repositories.ensure(connection, self.target.repository, is_private=is_private)
 
     def query(self, name: str) -> str:
         """Return the value of the URL's query parameter `name`, or ""."""

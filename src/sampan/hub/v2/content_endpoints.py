@@ -25,10 +25,8 @@ TAGS_MOST = 32  # in one request by digest
 async def read_blob(call: RegistryCall) -> web.StreamResponse:
     await call.require("pull")
     digest = check_digest(call.target.item)
-    if call.request.method == "HEAD":  # what pushers ask before they leave a blob out
-        size = await call.parts.blobs.get_size_for_push(call.target.repository, digest)
-    else:
-        size = await call.parts.blobs.get_size(call.target.repository, digest)
+    is_for_push = call.request.method == "HEAD"  # what pushers ask before they leave a blob out
+    size = await call.parts.blobs.get_size(call.target.repository, digest, renews=is_for_push)
     return await call.parts.sender.send(call.request, digest, size)
 
 
@@ -48,9 +46,7 @@ def _read_reference(call: RegistryCall) -> str:
 async def read_manifest(call: RegistryCall) -> web.StreamResponse:
     await call.require("pull")
     reference = _read_reference(call)
-    found = await call.parts.database.read(
-        lambda connection: manifests.get(connection, call.target.repository, reference)
-    )
+    found = await call.parts.database.read(manifests.get, call.target.repository, reference)
     if call.request.method == "HEAD":
         await _renew(call, found)
     else:
@@ -70,13 +66,11 @@ async def _renew(call: RegistryCall, found: Stored) -> None:
     """Renew a manifest's lease: a client that asks by HEAD may rely on it for a while."""
     lease_ns = call.parts.lease_s * 1_000_000_000
     if not found.is_released and found.touched_ns < time.time_ns() - lease_ns // RENEW_SHARE:
-        await call.parts.database.write(
-            lambda connection: manifests.touch(connection, found.repository_id, found.digest)
-        )
+        await call.parts.database.write(manifests.touch, found.repository_id, found.digest)
 
 
 async def put_manifest(call: RegistryCall) -> web.StreamResponse:
-    identity = await call.require("push")
+    pusher = await call.require("push")
     reference = _read_reference(call)
     payload = await _read_body(call.request)
     call.parts.room.check(len(payload))  # it goes into the database
@@ -86,13 +80,10 @@ async def put_manifest(call: RegistryCall) -> web.StreamResponse:
     tags = _read_tags(call, reference)
     facts = documents.read(payload, call.request.headers.get("Content-Type", ""))
     platform = await _read_platform(call, facts)
-    pushed = PushedManifest(digest, payload, facts, platform, identity.name)
+    pushed = PushedManifest(digest, payload, facts, platform, pusher)
 
     def keep(connection: Connection) -> None:
-        repository_id = repositories.ensure(
-            connection, call.target.repository, is_private=call.parts.private_by_default
-        )
-        if manifests.put(connection, repository_id, pushed, tags):
+        if manifests.put(connection, call.ensure_repository(connection), pushed, tags):
             call.parts.quotas.checked(call.target.repository)(connection)
 
     await call.parts.database.write(keep)
@@ -132,9 +123,7 @@ async def _read_platform(call: RegistryCall, facts: ManifestFacts) -> PlatformFa
     digest = facts.config
     if digest is None or facts.config_media_type not in mediatypes.CONFIGS:
         return PlatformFacts()
-    link = await call.parts.database.read(
-        lambda connection: repositories.find_link(connection, call.target.repository, digest)
-    )
+    link = await call.parts.database.read(repositories.find_link, call.target.repository, digest)
     if link is None or not 0 < link.size <= CONFIG_MOST:
         return PlatformFacts()
     try:
@@ -169,9 +158,7 @@ async def list_referrers(call: RegistryCall) -> web.StreamResponse:
     digest = check_digest(call.target.item)
     wanted = call.query("artifactType")
     found, has_more = await call.parts.database.read(
-        lambda connection: manifests.list_referrers(
-            connection, call.target.repository, digest, wanted, after=call.query("last")
-        )
+        manifests.list_referrers, call.target.repository, digest, wanted, after=call.query("last")
     )
     entries = []
     for each in found:

@@ -46,12 +46,6 @@ class _Document(msgspec.Struct, frozen=True, kw_only=True):
     fsLayers: Any = None  # only schema 1 has it
 
 
-class _Config(msgspec.Struct, frozen=True):
-    os: str = ""
-    architecture: str = ""
-    variant: str = ""
-
-
 @dataclass(frozen=True, slots=True)
 class ManifestFacts:
     """The facts of a manifest. Its `blobs` and `manifests` must exist; its subject may come
@@ -128,7 +122,7 @@ def _check_media_type(document: _Document, content_type: str) -> str:
 def read_platform(config: bytes) -> PlatformFacts:
     """Return the platform in an image config; empty if the bytes aren't one."""
     try:
-        found = msgspec.json.decode(config, type=_Config)
+        found = msgspec.json.decode(config, type=PlatformFacts)
     except (msgspec.DecodeError, RecursionError):
         return PlatformFacts()
     return PlatformFacts(found.os[:64], found.architecture[:64], found.variant[:64])

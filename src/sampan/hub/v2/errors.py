@@ -40,10 +40,7 @@ class RegistryFailure(SampanError):
     def __init__(self, message: str, **detail: Any) -> None:
         super().__init__(message)
         self.detail: Mapping[str, Any] | Sequence[Any] = detail
-
-    @property
-    def headers(self) -> Mapping[str, str]:
-        return {}
+        self.headers: Mapping[str, str] = {}
 
 
 class BlobUnknown(RegistryFailure):
@@ -136,11 +133,7 @@ class RangeInvalid(RegistryFailure):
 
     def __init__(self, message: str, headers: Mapping[str, str]) -> None:
         super().__init__(message)
-        self._headers = headers
-
-    @property
-    def headers(self) -> Mapping[str, str]:
-        return self._headers
+        self.headers = headers
 
 
 class PageNumberInvalid(RegistryFailure):
@@ -178,7 +171,7 @@ def make_error_response(error: SampanError) -> web.Response:
     """Make the protocol's answer for an error."""
     status, code = _find_status(error)
     headers = dict(API_VERSION)
-    detail: Any = getattr(error, "detail", None) or None  # also of accounts' refusals
+    details: list[Any] = [getattr(error, "detail", None) or None]  # also of accounts' refusals
     if isinstance(error, RegistryFailure):
         headers |= error.headers
     challenge = getattr(error, "challenge", None)  # Challenged, of whichever access is in use
@@ -187,21 +180,14 @@ def make_error_response(error: SampanError) -> web.Response:
     if isinstance(error, TooManyAttempts):
         headers["Retry-After"] = str(error.wait_s)
     if isinstance(error, ManifestBlobUnknown):
-        entries = [
-            _make_error_entry(code, error.message, {"digest": each}) for each in error.digests
-        ]
-    else:
-        entries = [_make_error_entry(code, error.message, detail)]
+        details = [{"digest": each} for each in error.digests]
+    entries = [{"code": code, "message": error.message, "detail": each} for each in details]
     return web.Response(
         status=status,
         body=msgspec.json.encode({"errors": entries}),
         content_type="application/json",
         headers=headers,
     )
-
-
-def _make_error_entry(code: str, message: str, detail: Any) -> dict[str, Any]:
-    return {"code": code, "message": message, "detail": detail}
 
 
 def _find_status(error: SampanError) -> tuple[int, str]:

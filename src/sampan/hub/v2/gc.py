@@ -61,7 +61,7 @@ from sampan.hub.db.schema import (
 from sampan.hub.storage.driver import StorageDriver, StoredBlob
 from sampan.hub.v2.releases import is_referenced, is_unkept
 from sampan.hub.v2.repositories import get_dialect_insert
-from sampan.lib.dataclass import asdict, dataclass
+from sampan.lib.dataclass import asdict, dataclass, field
 from sampan.lib.log import fields
 
 log = logging.getLogger(__name__)
@@ -83,35 +83,19 @@ class GarbageCounts:
     size_bytes: int = 0
 
 
-@dataclass(frozen=True, slots=True)
-class Ages:
-    """The ages at which unused content is removed; `untagged_s` 0 keeps manifests for ever."""
-
-    lease_s: int
-    untagged_s: int
-    upload_s: int
-
-
+@dataclass(slots=True, eq=False, repr=False, kw_only=True)
 class HubGarbageCollector:
     """Collects garbage. Collections may overlap: each step's SQL states what it may take."""
 
-    def __init__(
-        self,
-        *,
-        database: HubDatabase,
-        storage: StorageDriver,
-        staging: Path,
-        sweep: SweepLock,
-        ages: Ages,
-        clock_ns: Callable[[], int] = time.time_ns,
-    ) -> None:
-        self._database = database
-        self._storage = storage
-        self._staging = staging
-        self._sweep = sweep
-        self._ages = ages
-        self._clock_ns = clock_ns
-        self._stopping = threading.Event()
+    database: HubDatabase
+    storage: StorageDriver
+    staging: Path
+    sweep: SweepLock
+    lease_s: int
+    untagged_s: int  # 0 keeps manifests without a tag for ever
+    upload_s: int
+    clock_ns: Callable[[], int] = time.time_ns
+    _stopping: threading.Event = field(default_factory=threading.Event)
 
     def stop(self) -> None:
         """End a collection under way after its current batch: the next one goes on."""
@@ -121,13 +105,13 @@ class HubGarbageCollector:
         found = GarbageCounts()
         self._finish_removals()
         found.uploads = self._expire_uploads()
-        cut = self._compute_cut(self._ages.lease_s)
+        cut = self._compute_cut(self.lease_s)
         unkept = self._is_unkept()
         found.manifests = self._repeat(partial(_drop, table=manifests, unneeded=unkept))
         found.links = self._repeat(
             partial(_drop, table=repository_blobs, unneeded=_is_unneeded(cut))
         )
-        self._database.write_now(lambda connection: _drop_pending(connection, cut))
+        self.database.write_now(_drop_pending, cut)
         self._condemn_strays(cut)
         found.blobs, found.size_bytes = self._sweep_blobs(_is_garbage(cut))
         log.info(fields("garbage collected", **asdict(found)))
@@ -148,7 +132,7 @@ class HubGarbageCollector:
 
     def preview(self) -> GarbageCounts:
         """Count what `collect` would remove now, without what its own removals would set free."""
-        lease = self._compute_cut(self._ages.lease_s)
+        lease = self._compute_cut(self.lease_s)
 
         def run(connection: Connection) -> GarbageCounts:
             size = func.coalesce(func.sum(blobs.c.size), 0)
@@ -163,33 +147,31 @@ class HubGarbageCollector:
                 size_bytes=int(size_bytes),
             )
 
-        found = self._database.read_now(run)
+        found = self.database.read_now(run)
         found.uploads = len(list(self._list_old_staged()))
         return found
 
     def _compute_cut(self, age_s: int) -> int:
         """Return the Unix time `age_s` seconds ago, in nanoseconds."""
-        return self._clock_ns() - age_s * _SECOND_NS
+        return self.clock_ns() - age_s * _SECOND_NS
 
     def _is_unkept(self) -> ColumnElement[bool]:
         """Return a condition on `manifests`: nothing keeps it, and it is old enough."""
-        old = manifests.c.is_released & (
-            manifests.c.touched_ns < self._compute_cut(self._ages.lease_s)
-        )
-        if self._ages.untagged_s:
-            old |= manifests.c.touched_ns < self._compute_cut(self._ages.untagged_s)
+        old = manifests.c.is_released & (manifests.c.touched_ns < self._compute_cut(self.lease_s))
+        if self.untagged_s:
+            old |= manifests.c.touched_ns < self._compute_cut(self.untagged_s)
         return old & is_unkept()
 
     def _repeat(self, step: Callable[[Connection], int]) -> int:
         """Run `step` in new transactions until it returns 0 or the hub stops; return the sum."""
         total = 0
-        while not self._stopping.is_set() and (done := self._database.write_now(step)):
+        while not self._stopping.is_set() and (done := self.database.write_now(step)):
             total += done
         return total
 
     def _list_old_staged(self) -> Iterator[Path]:
-        cut = self._compute_cut(self._ages.upload_s)
-        for path in self._staging.iterdir():
+        cut = self._compute_cut(self.upload_s)
+        for path in self.staging.iterdir():
             try:
                 if path.stat().st_mtime_ns < cut:
                     yield path
@@ -198,15 +180,15 @@ class HubGarbageCollector:
 
     def _expire_uploads(self) -> int:
         """Remove uploads whose last byte, or else start, is too old; return their number."""
-        cut = self._compute_cut(self._ages.upload_s)
+        cut = self._compute_cut(self.upload_s)
         old = select(uploads.c.id).where(uploads.c.started_ns < cut)
-        listed = self._database.read_now(lambda connection: connection.scalars(old).all())
+        listed = self.database.read_now(lambda connection: connection.scalars(old).all())
         count = 0
         for identifier in listed:
-            path = self._staging / identifier
+            path = self.staging / identifier
             if path.exists() and path.stat().st_mtime_ns >= cut:
                 continue
-            self._database.write_now(partial(_forget_upload, identifier=identifier))
+            self.database.write_now(Connection.execute, delete(uploads).filter_by(id=identifier))
             path.unlink(missing_ok=True)
             count += 1
         return count + self.clear_staged()
@@ -221,19 +203,19 @@ class HubGarbageCollector:
 
     def _condemn_strays(self, cut: int) -> None:
         """Give bytes without a row one in state `deleting`; a push that claims it first wins."""
-        old = (blob for blob in self._storage.list() if blob.modified_ns < cut)
+        old = (blob for blob in self.storage.list() if blob.modified_ns < cut)
         while not self._stopping.is_set() and (batch := list(islice(old, BATCH))):
-            known = self._database.read_now(partial(_list_known, batch=batch))
+            known = self.database.read_now(_list_known, batch=batch)
             strays = [blob for blob in batch if blob.digest not in known]
             if strays:
-                self._database.write_now(partial(_condemn, strays=strays))
+                self.database.write_now(_condemn, strays=strays)
 
     def _sweep_blobs(self, garbage: ColumnElement[bool]) -> tuple[int, int]:
         """Remove the blobs that match `garbage`, in batches; return their number and bytes."""
         count = size_bytes = 0
         while True:
-            with self._sweep.hold():
-                self._database.write_now(partial(_mark, garbage=garbage))
+            with self.sweep.hold():
+                self.database.write_now(_mark, garbage=garbage)
                 removed = self._remove_marked()
             count += len(removed)
             size_bytes += sum(removed)
@@ -243,7 +225,7 @@ class HubGarbageCollector:
     def _finish_removals(self) -> None:
         """Remove the blobs that an earlier collection left marked for deletion."""
         while True:
-            with self._sweep.hold():
+            with self.sweep.hold():
                 if not self._remove_marked():
                     return
 
@@ -252,16 +234,16 @@ class HubGarbageCollector:
         lock.
         """
         marked = select(blobs.c.digest, blobs.c.size).filter_by(state=DELETING)
-        rows = self._database.read_now(
+        rows = self.database.read_now(
             lambda connection: connection.execute(marked.limit(SWEEP_BATCH)).all()
         )
         for row in rows:
-            self._storage.remove(row.digest)
+            self.storage.remove(row.digest)
         if rows:
             gone = delete(blobs).where(
                 blobs.c.digest.in_([row.digest for row in rows]), blobs.c.state == DELETING
             )
-            self._database.write_now(lambda connection: connection.execute(gone))
+            self.database.write_now(lambda connection: connection.execute(gone))
         return [row.size for row in rows]
 
 
@@ -314,10 +296,6 @@ def _mark(connection: Connection, garbage: ColumnElement[bool]) -> None:
         connection.execute(
             update(blobs).where(blobs.c.digest.in_(found), garbage).values(state=DELETING)
         )
-
-
-def _forget_upload(connection: Connection, identifier: str) -> None:
-    connection.execute(delete(uploads).filter_by(id=identifier))
 
 
 def _list_known(connection: Connection, batch: list[StoredBlob]) -> set[str]:

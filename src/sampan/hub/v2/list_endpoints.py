@@ -5,7 +5,6 @@ while there is more. The catalog holds what the caller may see, so a page may ta
 """
 
 from collections.abc import Sequence
-from functools import partial
 from urllib.parse import urlencode
 
 import msgspec
@@ -31,12 +30,10 @@ async def list_tags(call: RegistryCall) -> web.StreamResponse:
     await call.require("pull")
     most = _read_page_size(call)
     found = await call.parts.database.read(
-        lambda connection: manifests.list_tags(
-            connection,
-            call.target.repository,
-            after=call.query("last"),
-            most=None if most is None else most + 1,
-        )
+        manifests.list_tags,
+        call.target.repository,
+        after=call.query("last"),
+        most=None if most is None else most + 1,
     )
     page, headers = _cut_page(call.path("tags", "list"), found, most)
     return _answer_json({"name": call.target.name, "tags": page}, headers)
@@ -48,7 +45,7 @@ async def list_catalog(call: RegistryCall) -> web.StreamResponse:
     visible: list[str] = []
     after = call.query("last")
     while len(visible) <= most:
-        batch = await call.parts.database.read(partial(_read_catalog, after=after))
+        batch = await call.parts.database.read(_read_catalog, after=after)
         allowed = await call.parts.access.may_list(call.request, batch)
         visible += [path for path in batch if path in allowed]
         if len(batch) < CATALOG_PAGE_MOST:

@@ -11,6 +11,7 @@ from collections.abc import Iterable, Sequence
 from sqlalchemy import ColumnElement, Connection, delete, insert, select, update
 
 from sampan.hub.audit.entries import note_repository
+from sampan.hub.db.rows import list_records
 from sampan.hub.db.schema import (
     BLOB,
     MANIFEST,
@@ -78,14 +79,9 @@ def get(connection: Connection, repository: str, reference: str) -> Stored:
 
 def touch(connection: Connection, repository_id: int, digest: str) -> bool:
     """Renew a manifest's lease and count it again; return False if it is missing."""
-    return (
-        connection.execute(
-            update(manifests)
-            .filter_by(repository_id=repository_id, digest=digest)
-            .values(touched_ns=time.time_ns(), is_released=False)
-        ).rowcount
-        > 0
-    )
+    mine = update(manifests).filter_by(repository_id=repository_id, digest=digest)
+    renewed = mine.values(touched_ns=time.time_ns(), is_released=False)
+    return connection.execute(renewed).rowcount > 0
 
 
 def put(
@@ -93,7 +89,7 @@ def put(
 ) -> bool:
     """Store a manifest and move the tags `names` to it; return whether it adds to the used storage.
 
-    Raises ManifestBlobUnknown, naming each missing part, and TagImmutable.
+    Raises ManifestBlobUnknown, naming each missing part, and Denied.
     """
     facts = pushed.facts
     missing = [each for each in facts.blobs if not touch_link(connection, repository_id, each)]
@@ -135,13 +131,9 @@ def _insert(connection: Connection, repository_id: int, pushed: PushedManifest, 
             touched_ns=now,
         )
     )
+    holder = {"repository_id": repository_id, "manifest_digest": pushed.digest}
     rows = [
-        {
-            "repository_id": repository_id,
-            "manifest_digest": pushed.digest,
-            "kind": kind,
-            "target_digest": target,
-        }
+        holder | {"kind": kind, "target_digest": target}
         for kind, targets in ((BLOB, facts.blobs), (MANIFEST, facts.manifests))
         for target in targets
     ]
@@ -177,32 +169,26 @@ def remove(
     connection: Connection, repository: str, reference: str, *, releases_now: bool = False
 ) -> None:
     """Remove a tag, or by digest a manifest with all its tags. Raises ManifestUnknown,
-    TagImmutable.
+    Denied.
 
     With `releases_now` the content that this frees stops counting, and is collected after a lease.
     """
     repository_id = get_id(connection, repository)
     if not is_digest(reference):
         check_removal(connection, repository_id, [reference])
-        gone = remove_tag(connection, repository_id, reference, releases_now=releases_now)
-    else:
-        mine = (tags.c.repository_id == repository_id) & (tags.c.digest == reference)
-        named = tags.c.repository_id == repository_id, match_tags_of_image(repository_id, reference)
-        names = connection.scalars(select(tags.c.name).where(*named)).all()
-        check_removal(connection, repository_id, names)
-        connection.execute(delete(tags).where(mine))
-        if releases_now:
-            releases.release_manifests(connection, repository_id, [reference])
-        gone = (
-            connection.execute(
-                delete(manifests).filter_by(repository_id=repository_id, digest=reference)
-            ).rowcount
-            > 0
-        )
-    if not gone:
+        if not remove_tag(connection, repository_id, reference, releases_now=releases_now):
+            raise ManifestUnknown(repository, reference)
+        return
+    named = tags.c.repository_id == repository_id, match_tags_of_image(repository_id, reference)
+    names = connection.scalars(select(tags.c.name).where(*named)).all()
+    check_removal(connection, repository_id, names)
+    mine = {"repository_id": repository_id, "digest": reference}
+    connection.execute(delete(tags).filter_by(**mine))
+    if releases_now:
+        releases.release_manifests(connection, repository_id, [reference])
+    if not connection.execute(delete(manifests).filter_by(**mine)).rowcount:
         raise ManifestUnknown(repository, reference)
-    if is_digest(reference):
-        note_repository(connection, repository_id, "repo.manifest.delete", digest=reference)
+    note_repository(connection, repository_id, "repo.manifest.delete", digest=reference)
 
 
 def match_tags_of_image(repository_id: int, digest: str) -> ColumnElement[bool]:
@@ -271,11 +257,5 @@ def list_referrers(
             break
         count += 1
     page = [row.digest for row in listed[:count]]
-    columns = (manifests.c.media_type, manifests.c.artifact_type, manifests.c.payload)
-    rows = connection.execute(
-        select(manifests.c.digest, *columns)
-        .where(mine, manifests.c.digest.in_(page))
-        .order_by(manifests.c.digest)
-    )
-    found = [Referrer(r.digest, r.media_type, r.artifact_type, r.payload) for r in rows]
-    return found, len(listed) > count
+    query = select(manifests).where(mine, manifests.c.digest.in_(page)).order_by(manifests.c.digest)
+    return list_records(connection, Referrer, query), len(listed) > count

@@ -74,20 +74,18 @@ class QuotaUsage:
         self.used += size if is_kept else 0  # the next request reads it anew
 
 
+@dataclass(slots=True, eq=False, repr=False, kw_only=True)
 class Quotas:
     """Tracks the quotas of namespaces; `staging` has each upload's file, named by its id."""
 
-    def __init__(self, *, database: HubDatabase, staging: Path, plan: DefaultQuotas) -> None:
-        self._database = database
-        self._staging = staging
-        self._plan = plan
-        self._rooms: dict[str, QuotaUsage] = {}
+    database: HubDatabase
+    staging: Path
+    plan: DefaultQuotas
+    _rooms: dict[str, QuotaUsage] = field(default_factory=dict)
 
     async def open(self, repository: str) -> QuotaUsage | None:
         """Return the present use of the repository's namespace; None if it has no quota."""
-        name, found = await self._database.read(
-            lambda connection: self._look(connection, repository)
-        )
+        name, found = await self.database.read(self._look, repository)
         if found is None:
             self._rooms.pop(name, None)
             return None
@@ -108,7 +106,7 @@ class Quotas:
     ) -> tuple[str, tuple[int, int, dict[str, Staged]] | None]:
         """Return the namespace, its quota and use, and its uploads; None without a quota."""
         name = name_owner(connection, repository)
-        quota = find_quota(connection, name, self._plan)
+        quota = find_quota(connection, name, self.plan)
         if quota is None:
             return name, None
         listed = connection.execute(
@@ -117,12 +115,12 @@ class Quotas:
             .join(namespaces, namespaces.c.id == repositories.c.namespace_id)
             .where(namespaces.c.name == name)
         )
-        sizes = {each: _measure_staged(self._staging / each) for each in listed.scalars()}
+        sizes = {each: _measure_staged(self.staging / each) for each in listed.scalars()}
         return name, (quota, count_used_bytes(connection, name), sizes)
 
     def is_set(self, connection: Connection, repository: str) -> bool:
         """Return whether the repository's namespace has a storage quota."""
-        return find_quota(connection, name_owner(connection, repository), self._plan) is not None
+        return find_quota(connection, name_owner(connection, repository), self.plan) is not None
 
     async def end_push(self, repository: str, *, disk_is_short: bool = False) -> None:
         """Release the blobs of a refused or broken-off push, under a quota or on a short disk."""
@@ -132,12 +130,12 @@ class Quotas:
             if found is not None and (disk_is_short or self.is_set(connection, repository)):
                 release_unneeded(connection, found)
 
-        await self._database.write(run)
+        await self.database.write(run)
 
     def checked(self, repository: str) -> Callable[[Connection], None]:
         """Return a check for the end of a transaction that adds content; it raises StorageFull."""
         return lambda connection: check_storage(
-            connection, name_owner(connection, repository), self._plan
+            connection, name_owner(connection, repository), self.plan
         )
 
 

@@ -149,24 +149,15 @@ def find_link(connection: Connection, repository: str, digest: str) -> BlobLink 
 
 def touch_link(connection: Connection, repository_id: int, digest: str) -> bool:
     """Renew the lease of a blob in this repository; return False if it isn't linked."""
-    return (
-        connection.execute(
-            update(repository_blobs)
-            .filter_by(repository_id=repository_id, digest=digest)
-            .values(touched_ns=time.time_ns(), is_released=False)
-        ).rowcount
-        > 0
-    )
+    mine = update(repository_blobs).filter_by(repository_id=repository_id, digest=digest)
+    renewed = mine.values(touched_ns=time.time_ns(), is_released=False)
+    return connection.execute(renewed).rowcount > 0
 
 
 def touch_blob(connection: Connection, digest: str) -> bool:
     """Renew a blob's lease; return False if it is missing or being removed."""
-    return (
-        connection.execute(
-            update(blobs).filter_by(digest=digest, state=LIVE).values(touched_ns=time.time_ns())
-        ).rowcount
-        > 0
-    )
+    renewed = update(blobs).filter_by(digest=digest, state=LIVE).values(touched_ns=time.time_ns())
+    return connection.execute(renewed).rowcount > 0
 
 
 def link(connection: Connection, repository_id: int, digest: str) -> None:

@@ -7,6 +7,7 @@ aiohttp drains or closes the connection.
 
 import logging
 from collections.abc import Awaitable, Callable
+from functools import partial
 
 from aiohttp import web
 
@@ -53,42 +54,31 @@ PUSHING = frozenset({"POST", "PATCH", "PUT"})
 _OTHERS = "|".join(sorted(RESERVED))
 
 
-class Registry:
-    """The distribution API. `add_to` comes after the hub's own routes below /v2/."""
+def add_registry(router: web.UrlDispatcher, parts: RegistryParts) -> None:
+    """Add the routes of the distribution API, after the hub's own routes below /v2/."""
+    for path in ("/v2", rf"/v2/{{path:(?!(?:{_OTHERS})(?:/|$)).*}}"):
+        router.add_route("*", path, partial(handle, parts))
 
-    def __init__(self, parts: RegistryParts) -> None:
-        self._parts = parts
 
-    def add_to(self, application: web.Application) -> None:
-        """Add the routes of the distribution API, below /v2/, to the application."""
-        router = application.router
-        router.add_route("*", "/v2", self.handle)
-        router.add_route("*", rf"/v2/{{path:(?!(?:{_OTHERS})(?:/|$)).*}}", self.handle)
-
-    async def handle(self, request: web.Request) -> web.StreamResponse:
+async def handle(parts: RegistryParts, request: web.Request) -> web.StreamResponse:
+    try:
+        target = parse_path(request.path)
+        endpoint = ENDPOINTS[target.resource].get(request.method)
+        if endpoint is None:
+            return make_error_response(NotOffered("the operation is unsupported"))
         try:
-            target = parse_path(request.path)
-            endpoint = ENDPOINTS[target.resource].get(request.method, _refuse)
-            try:
-                return await endpoint(RegistryCall(request, target, self._parts))
-            except (OSError, StorageFull, DiskFull) as error:
-                room = self._parts.room
-                told = room.refuse() if is_full(error) else error
-                if request.method in PUSHING:
-                    short = room.is_short()
-                    await self._parts.quotas.end_push(target.repository, disk_is_short=short)
-                raise told from error
-        except ConnectionError as error:
-            log.info(fields("client went away", path=request.path))
-            return make_error_response(Cancelled(str(error) or "client went away"))
-        except web.HTTPException:
-            raise
-        except Exception as error:  # noqa: BLE001 - the boundary of a request: logged by expected()
-            failure = convert_error(error, what=f"{request.method} {request.path}")
-            log.debug("request refused path=%s reason=%s", request.path, failure)
-            return make_error_response(failure)
-
-
-async def _refuse(_call: RegistryCall) -> web.StreamResponse:
-    """Raise NotOffered for an HTTP method that the resource doesn't support."""
-    raise NotOffered("the operation is unsupported")
+            return await endpoint(RegistryCall(request, target, parts))
+        except (OSError, StorageFull, DiskFull) as error:
+            told = parts.room.refuse() if is_full(error) else error
+            if request.method in PUSHING:
+                await parts.quotas.end_push(target.repository, disk_is_short=parts.room.is_short())
+            raise told from error
+    except ConnectionError as error:
+        log.info(fields("client went away", path=request.path))
+        return make_error_response(Cancelled(str(error) or "client went away"))
+    except web.HTTPException:
+        raise
+    except Exception as error:  # noqa: BLE001 - the boundary of a request: logged by convert_error
+        failure = convert_error(error, what=f"{request.method} {request.path}")
+        log.debug("request refused path=%s reason=%s", request.path, failure)
+        return make_error_response(failure)

@@ -17,6 +17,7 @@ from sampan.hub.stalls import count_unsent
 from sampan.hub.storage.driver import BlobMissing, StorageDriver
 from sampan.hub.v2.errors import API_VERSION, RangeInvalid
 from sampan.lib.concurrency.workers import Workers
+from sampan.lib.dataclass import KW_ONLY, dataclass
 
 PIECE_BYTES = 1 << 20
 LEAST_PIECE_BYTES = 32 << 10
@@ -63,21 +64,20 @@ def _redirect(digest: str, address: str) -> web.Response:
     return web.Response(status=307, headers={**API_VERSION, **headers})
 
 
+@dataclass(slots=True, eq=False, repr=False)
 class BlobSender:
     """Answers GET and HEAD for blobs that the caller may read."""
 
-    def __init__(
-        self, storage: StorageDriver, workers: Workers, *, redirects: bool = False
-    ) -> None:
-        self._storage = storage
-        self._redirects = redirects
-        self._workers = workers
+    storage: StorageDriver
+    workers: Workers
+    _: KW_ONLY
+    redirects: bool = False
 
     async def send(self, request: web.Request, digest: str, size: int) -> web.StreamResponse:
         if is_known(request, digest):
             return answer_not_modified(digest)
-        if self._redirects and request.method == "GET":
-            address = await self._workers.run(self._storage.sign_address, digest)
+        if self.redirects and request.method == "GET":
+            address = await self.workers.run(self.storage.sign_address, digest)
             if address:
                 return _redirect(digest, address)
         wanted = self._read_range(request, digest, size)
@@ -100,22 +100,22 @@ class BlobSender:
             await response.prepare(request)
             await response.write_eof()
             return response
-        opened = self._storage.open(digest, start, end)
-        stream = await self._workers.run(opened.__enter__)
+        opened = self.storage.open(digest, start, end)
+        stream = await self.workers.run(opened.__enter__)
         try:
             await response.prepare(request)
             transport = _get_transport(request)
-            if self._storage.local_path(digest) and not transport.get_extra_info("sslcontext"):
+            if self.storage.local_path(digest) and not transport.get_extra_info("sslcontext"):
                 loop = asyncio.get_running_loop()
                 sent = await loop.sendfile(transport, stream, start, end - start)
             else:
-                sent = await send_pieces(request, response, stream, end - start, self._workers)
+                sent = await send_pieces(request, response, stream, end - start, self.workers)
             if sent < end - start:
                 transport.abort()  # an error's text mustn't follow as if it were more of the blob
                 raise BlobMissing(digest)
             await response.write_eof()
         finally:
-            await self._workers.run(opened.__exit__, None, None, None)
+            await self.workers.run(opened.__exit__, None, None, None)
         return response
 
     def _read_range(self, request: web.Request, digest: str, size: int) -> tuple[int, int] | None:

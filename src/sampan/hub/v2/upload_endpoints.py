@@ -14,11 +14,9 @@ from contextlib import asynccontextmanager
 from functools import partial
 
 from aiohttp import web
-from sqlalchemy import Connection
 
 from sampan.errors import Denied, NotFound, Unauthenticated
 from sampan.hub.accounts.quota_settings import StorageFull
-from sampan.hub.v2 import repositories
 from sampan.hub.v2.blobs import VerifiedUpload
 from sampan.hub.v2.calls import RegistryCall
 from sampan.hub.v2.errors import (
@@ -51,19 +49,8 @@ async def start(call: RegistryCall) -> web.StreamResponse:
         return await _upload_whole(call, check_digest(digest))
     if room := await call.parts.quotas.open(call.target.repository):
         await _claim_quota(call, partial(room.check, 1), room)
-    session = await call.parts.uploads.start(_make_ensure(call))
+    session = await call.parts.uploads.start(call.ensure_repository)
     return web.Response(status=202, headers=_describe_progress(call, session))
-
-
-def _make_ensure(call: RegistryCall) -> "repositories.Ensure":
-    """Return a function that creates the call's repository if needed and returns its id."""
-
-    def ensure(connection: Connection) -> int:
-        return repositories.ensure(
-            connection, call.target.repository, is_private=call.parts.private_by_default
-        )
-
-    return ensure
 
 
 async def _mount(call: RegistryCall) -> web.Response | None:
@@ -75,7 +62,7 @@ async def _mount(call: RegistryCall) -> web.Response | None:
     except (Unauthenticated, Denied, NotFound, NameInvalid):
         return None
     checked = call.parts.quotas.checked(call.target.repository)
-    if not await call.parts.blobs.mount(_make_ensure(call), digest, source, checked):
+    if not await call.parts.blobs.mount(call.ensure_repository, digest, source, checked):
         return None
     return _answer_created(call, digest)
 
@@ -83,7 +70,7 @@ async def _mount(call: RegistryCall) -> web.Response | None:
 async def _upload_whole(call: RegistryCall, digest: str) -> web.Response:
     """Store a blob that comes in one request."""
     parts = call.parts
-    session = await parts.uploads.start_unlisted(_make_ensure(call))
+    session = await parts.uploads.start_unlisted(call.ensure_repository)
     try:
         await _finish(call, session, digest)
     except BaseException:
@@ -130,7 +117,7 @@ async def finish(call: RegistryCall) -> web.StreamResponse:
         raise DigestInvalid("", "digest parameter missing")
     check_digest(digest)
     async with _cancel_if_fatal(call, session):
-        await _finish(call, session, digest, listed=True)
+        await _finish(call, session, digest)
     await call.parts.uploads.end(session.id)
     return _answer_created(call, digest)
 
@@ -198,9 +185,7 @@ async def _reserve_quota(call: RegistryCall, session: BlobUpload) -> AsyncIterat
         room.active.discard(session.id)
 
 
-async def _finish(
-    call: RegistryCall, session: BlobUpload, digest: str, *, listed: bool = False
-) -> None:
+async def _finish(call: RegistryCall, session: BlobUpload, digest: str) -> None:
     """Append the request's body, verify the digest, and commit the blob."""
     uploads = call.parts.uploads
     async with _reserve_quota(call, session) as room:
@@ -208,7 +193,7 @@ async def _finish(
         try:
             _check_order(call, session)
             await uploads.receive(session, owner, call.request.content, room.take)
-            await uploads.check(session, owner, digest)
+            await call.parts.workers.run(session.check, owner, digest)
         finally:
             await uploads.release(session, owner)
         try:
@@ -218,7 +203,7 @@ async def _finish(
                     repository_id=session.repository_id,
                     digest=digest,
                     size=session.size,
-                    upload=session.id if listed else "",
+                    upload=session.id if session.is_listed else "",
                 ),
                 session.path,
                 call.parts.quotas.checked(call.target.repository),
@@ -260,9 +245,5 @@ def _describe_progress(call: RegistryCall, session: BlobUpload) -> dict[str, str
 
 
 def _answer_created(call: RegistryCall, digest: str) -> web.Response:
-    headers = {
-        **API_VERSION,
-        "Location": call.path("blobs", digest),
-        "Docker-Content-Digest": digest,
-    }
-    return web.Response(status=201, headers=headers)
+    headers = {"Location": call.path("blobs", digest), "Docker-Content-Digest": digest}
+    return web.Response(status=201, headers=API_VERSION | headers)

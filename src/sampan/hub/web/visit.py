@@ -65,11 +65,6 @@ class SignInNeeded(Unauthenticated):
         super().__init__("please sign in")
 
 
-class StaleForm(Denied):
-    def __init__(self) -> None:
-        super().__init__("this form is out of date", hint="go back, reload the page, try again")
-
-
 class FormFields(dict[str, str]):
     """The fields of a form; a missing one is empty."""
 
@@ -149,7 +144,7 @@ class Visit(HubRequest):
     async def read_form(self) -> None:
         """Check the form's token and keep its fields, stripped of blanks except for passwords.
 
-        Raises StaleForm, SignInNeeded.
+        Raises Denied, SignInNeeded.
         """
         path = self.request.path
         if path not in _FORMS_FOR_ALL and not path.startswith(_LINKS_FOR_ALL):
@@ -158,7 +153,7 @@ class Visit(HubRequest):
             if isinstance(value, str):
                 self.form[name] = value if "password" in name else value.strip()
         if not is_form_token(self._session_id or self._visit_id, self.form[TOKEN_FIELD]):
-            raise StaleForm
+            raise Denied("this form is out of date", hint="go back, reload the page, try again")
 
     def read_answer(self, question: str) -> Answer:
         """Return the form's choice for the webhooks and builds that a change would stop.
@@ -283,9 +278,7 @@ async def open_visit(request: web.Request, services: HubServices, pages: Pages) 
     session_id = request.cookies.get(SESSION, "")
     account = None
     if session_id:
-        account = await services.database.read(
-            lambda connection: sessions.find_account(connection, session_id)
-        )
+        account = await services.database.read(sessions.find_account, session_id)
     identify(account.name if account else "")
     return Visit(request, services, pages, account=account)
 

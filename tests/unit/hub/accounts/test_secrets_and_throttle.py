@@ -6,7 +6,7 @@ import sys
 import pytest
 
 from sampan.hub.accounts import names
-from sampan.hub.accounts.passwords import Passwords, hash_secret, make_access_token
+from sampan.hub.accounts.passwords import TOKEN_PREFIX, Passwords, hash_secret, make_secret
 from sampan.hub.accounts.throttle import (
     FREE_ACCOUNT,
     FREE_ADDRESS,
@@ -54,7 +54,7 @@ def test_an_older_cost_is_noticed():
 
 
 def test_access_tokens_are_long_and_kept_as_fingerprints():
-    one, other = make_access_token(), make_access_token()
+    one, other = make_secret(TOKEN_PREFIX), make_secret(TOKEN_PREFIX)
     assert one != other
     assert one.startswith("smp_pat_")
     assert len(one) >= 40

@@ -167,7 +167,6 @@ def poll(world, tmp_path):
         sealer=SEALER,
         checkout=checkout(tmp_path),
         scratch=run.folder,
-        folders=(tmp_path / "open",),
         queued=lambda: run.queued.append(1),
         clock_ns=lambda: clock[0],
     )
@@ -259,7 +258,7 @@ def test_a_git_server_that_hangs_or_breaks_keeps_no_other_waiting(world, poll):
             await until(lambda: "later" in looked)
 
     ids = dict(zip(hosts, map(link, hosts), strict=True))
-    poll.poller._checkout = SimpleNamespace(refs=refs)
+    poll.poller.checkout = SimpleNamespace(refs=refs, folders=())
     asyncio.run(run())
     assert sorted(looked) == ["answers", "breaks", *["hangs"] * PER_HOST, "later"], "each once"
     assert "went wrong" in world.read(sources.get, ids["breaks"]).poll_error

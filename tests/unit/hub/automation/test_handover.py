@@ -6,7 +6,7 @@ from sqlalchemy import update
 from sampan.hub.accounts import organisation_tokens
 from sampan.hub.accounts.permissions import Role
 from sampan.hub.automation import schema
-from sampan.hub.automation_setup import _BuildTokens
+from sampan.hub.automation.builds.work import BuildTokens
 from sampan.hub.commands.accounts import organisation_entry
 from unit.hub.automation.local_git import tell
 from unit.hub.whole import Tool, Visitor, WholeHub, resource
@@ -130,7 +130,7 @@ def test_the_organisation_builds_with_its_own_images_only(yard):
         yard.push(name, "1", who="olga")
         Tool(yard, "olga").patch(f"/v2/repositories/{name}", is_private=True)
     caller = yard.read(organisation_tokens.find_itself, "crew")
-    tokens = _BuildTokens(yard.services.signer)
+    tokens = BuildTokens(yard.services.signer)
     pull = tokens.to_pull(caller, 600)
 
     def reads(name):

@@ -17,7 +17,7 @@ from sampan.hub.automation.builds.logs import BuildLogs
 from sampan.hub.automation.builds.queue import Trigger
 from sampan.hub.automation.builds.remotes import parse_remote
 from sampan.hub.automation.builds.rules import BuildRule, SourceRef
-from sampan.hub.automation.builds.work import BuildSettings, BuildWork
+from sampan.hub.automation.builds.work import BuildWork
 from sampan.lib.concurrency.workers import Workers
 from unit.hub.automation.local_git import checkout, scratch
 from unit.hub.automation.world import SEALER
@@ -109,7 +109,9 @@ def build(world, engine, *, caching=True, who="bob"):
     async def run():
         async with engine.serving() as client:
             work = BuildWork(
-                BuildSettings(registry="hub:5000", scratch=place, folders=(tmp_path / "open",)),
+                registry="hub:5000",
+                scratch=place,
+                limit_s=3600,
                 database=world.database,
                 workers=workers,
                 sealer=SEALER,

@@ -78,7 +78,7 @@ def test_a_command_makes_a_closed_database(hub, tmp_path):
 
 
 def test_gc_and_bad_command_lines(hub, harbour, capsys):
-    harbour.push("bob/app", "1", who="bob")
+    harbour.push("alice/gc", "1", who="alice")
     assert hub("gc", "--dry-run", root=harbour.root)[1].startswith("would remove: 0 blobs")
     assert hub("--nonsense")[0] == hub("gc", "--lease", "1s")[0] == 125
     with pytest.raises(SystemExit, match="0"):

@@ -5,7 +5,7 @@ from sqlalchemy import select
 
 from sampan.errors import Denied
 from sampan.hub.db.schema import push_events, repositories, tags, uploads
-from sampan.hub.v2.access import AllowAll, Challenged, RegistryCaller
+from sampan.hub.v2.access import AllowAll, Challenged
 from unit.hub.running import RunningRegistry, index_of
 
 BLOB = bytes(range(256)) * 100
@@ -86,7 +86,7 @@ class _Members(AllowAll):
             raise Challenged('Basic realm="hub"')
         if action != "pull" and not repository.startswith("mine/"):
             raise Denied("requested access to the resource is denied")
-        return RegistryCaller("me")
+        return "me"
 
     async def may_list(self, request, repositories):
         return frozenset(each for each in repositories if not each.startswith("secret/"))

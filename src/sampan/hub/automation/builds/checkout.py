@@ -37,11 +37,6 @@ class RefGone(InvalidArgument):
         super().__init__(f"the source has no {ref.kind} {ref.name}")
 
 
-class TooDeep(InvalidArgument):
-    def __init__(self) -> None:
-        super().__init__("too many submodules, or submodules in submodules")
-
-
 @dataclass(frozen=True, slots=True)
 class CheckedOutTree:
     path: Path
@@ -142,7 +137,7 @@ class Checkout:
         listed = await plain.run("config", "--get-regexp", r"^submodule\..*\.url$")
         entries = [line.partition(" ") for line in listed.splitlines()]
         if depth >= _DEPTH_MOST or len(entries) > _SUBMODULES_MOST:
-            raise TooDeep
+            raise InvalidArgument("too many submodules, or submodules in submodules")
         for setting, _, url in entries:
             name = setting.removeprefix("submodule.").removesuffix(".url")
             path = await plain.run("config", "-f", ".gitmodules", f"submodule.{name}.path")

@@ -9,17 +9,12 @@ from sampan.hub.automation.builds.rules import BRANCH, TAG, BuildRule, SourceRef
 from sampan.hub.automation.rights import get_actor
 
 
-class NoRule(InvalidArgument):
-    def __init__(self, ref: SourceRef) -> None:
-        super().__init__(f"no rule is about the {ref.kind} {ref.name}")
-
-
 def start_builds(
     connection: Connection, repository_id: int, kind: str, name: str, *, who: str
 ) -> list[int]:
     """Queue a build for each rule that matches the ref, automatic or not; return the ids.
 
-    Raises NoSource, LostRight, NoRule, InvalidArgument.
+    Raises NoSource, LostRight, InvalidArgument.
     """
     _check_source(connection, repository_id)
     if kind not in {BRANCH, TAG} or not name or len(name) > 255 or name.startswith("-"):
@@ -27,7 +22,7 @@ def start_builds(
     ref = SourceRef(kind, name)
     found = list_matches(sources.list_rules(connection, repository_id), ref)
     if not found:
-        raise NoRule(ref)
+        raise InvalidArgument(f"no rule is about the {ref.kind} {ref.name}")
     return [
         queue.enqueue(connection, repository_id, ref, rule, tag, trigger=Trigger.MANUAL, who=who)
         for rule, tag in found

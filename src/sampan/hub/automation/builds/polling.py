@@ -26,6 +26,7 @@ from sampan.hub.automation.rights import find_lost_right
 from sampan.hub.automation.sealing import SecretSealer
 from sampan.hub.db.engine import HubDatabase
 from sampan.lib.concurrency.tasks import TaskGroup, repeat
+from sampan.lib.dataclass import dataclass, field
 
 log = logging.getLogger(__name__)
 
@@ -51,28 +52,17 @@ def enqueue_matching(
     ]
 
 
+@dataclass(slots=True, eq=False, repr=False)
 class Poller:
-    def __init__(
-        self,
-        *,
-        database: HubDatabase,
-        sealer: SecretSealer,
-        checkout: Checkout,
-        scratch: Path,
-        folders: tuple[Path, ...],
-        queued: Callable[[], None],
-        clock_ns: Callable[[], int] = time.time_ns,
-    ) -> None:
-        self._database = database
-        self._sealer = sealer
-        self._checkout = checkout
-        self._scratch = scratch
-        self._folders = folders
-        self._queued = queued
-        self._clock_ns = clock_ns
-        self._places = asyncio.Semaphore(AT_ONCE)
-        self._hosts: WeakValueDictionary[str, asyncio.Semaphore] = WeakValueDictionary()
-        self._busy: set[int] = set()  # ids of repositories
+    database: HubDatabase
+    sealer: SecretSealer
+    checkout: Checkout
+    scratch: Path
+    queued: Callable[[], None]
+    clock_ns: Callable[[], int] = time.time_ns
+    _places: asyncio.Semaphore = field(default_factory=lambda: asyncio.Semaphore(AT_ONCE))
+    _hosts: WeakValueDictionary[str, asyncio.Semaphore] = field(default_factory=WeakValueDictionary)
+    _busy: set[int] = field(default_factory=set)  # ids of repositories
 
     async def run(self) -> None:
         """Poll sources as they become due, until cancelled; none waits for another git server."""
@@ -82,8 +72,8 @@ class Poller:
 
     async def start_due(self, tasks: TaskGroup) -> None:
         """Start a task for each source that is due and isn't being polled."""
-        now, busy = self._clock_ns(), set(self._busy)
-        for source in await self._database.read(partial(sources.list_due, now_ns=now)):
+        now, busy = self.clock_ns(), set(self._busy)
+        for source in await self.database.read(sources.list_due, now_ns=now):
             if source.repository_id not in busy:
                 self._busy.add(source.repository_id)
                 tasks.create_task(self._poll_once(source))
@@ -109,7 +99,7 @@ class Poller:
         except Exception:  # the boundary of a source: the others are looked at
             log.exception("source not polled repository=%s", source.repository_id)
             error = "something went wrong here; the hub's log knows more"
-        now = self._clock_ns()
+        now = self.clock_ns()
 
         def work(connection: Connection) -> list[int]:
             # what has moved since then is built once somebody else has taken the source over
@@ -117,16 +107,16 @@ class Poller:
             sources.note_poll(connection, source.repository_id, now, wrong)
             return [] if wrong else _compare(connection, source.repository_id, refs)
 
-        if await self._database.write(work):
-            self._queued()
+        if await self.database.write(work):
+            self.queued()
 
     async def _fetch_refs(self, source: GitBuildSource) -> dict[str, str]:
-        remote = parse_remote(source.url, self._folders)
-        key = self._sealer.open(source.deploy_key) if source.deploy_key else ""
+        remote = parse_remote(source.url, self.checkout.folders)
+        key = self.sealer.open(source.deploy_key) if source.deploy_key else ""
         host = self._hosts.setdefault(remote.host, asyncio.Semaphore(PER_HOST))
         async with host, self._places, asyncio.timeout(LIMIT_S):
-            with tempfile.TemporaryDirectory(prefix="poll-", dir=self._scratch) as scratch:
-                return await self._checkout.refs(remote, Path(scratch), key=key)
+            with tempfile.TemporaryDirectory(prefix="poll-", dir=self.scratch) as scratch:
+                return await self.checkout.refs(remote, Path(scratch), key=key)
 
 
 def _compare(connection: Connection, repository_id: int, refs: dict[str, str]) -> list[int]:

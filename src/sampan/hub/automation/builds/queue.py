@@ -82,11 +82,6 @@ class BuildNotFound(NotFound):
         super().__init__("no such build")
 
 
-class BuildEnded(Conflict):
-    def __init__(self, state: str) -> None:
-        super().__init__(f"the build has ended already: {state}")
-
-
 def enqueue(
     connection: Connection,
     repository_id: int,
@@ -99,33 +94,25 @@ def enqueue(
     who: str = "",
 ) -> int:
     """Queue a build and return its id, or that of an equal build that is already waiting."""
-    waiting = connection.execute(
-        select(builds.c.id).filter_by(
-            repository_id=repository_id,
-            state=BuildStatus.PENDING,
-            source_type=ref.kind,
-            source_ref=ref.name,
-            tag=tag,
-            dockerfile=rule.dockerfile,
-            build_context=rule.build_context,
-        )
-    ).first()
-    if waiting is not None:
-        connection.execute(update(builds).filter_by(id=waiting.id).values(commit=commit[:64]))
-        return int(waiting.id)
+    same = {
+        "repository_id": repository_id,
+        "state": BuildStatus.PENDING.value,
+        "source_type": ref.kind,
+        "source_ref": ref.name,
+        "tag": tag,
+        "dockerfile": rule.dockerfile,
+        "build_context": rule.build_context,
+    }
+    if waiting := connection.scalar(select(builds.c.id).filter_by(**same)):
+        note_commit(connection, waiting, commit)
+        return int(waiting)
     made = connection.execute(
         insert(builds).values(
-            repository_id=repository_id,
+            **same,
             trigger=trigger.value,
             requested_by=who,
-            source_type=ref.kind,
-            source_ref=ref.name,
             commit=commit[:64],
-            tag=tag,
-            dockerfile=rule.dockerfile,
-            build_context=rule.build_context,
             build_caching=rule.build_caching,
-            state=BuildStatus.PENDING.value,
             created_ns=time.time_ns(),
         )
     ).inserted_primary_key
@@ -170,15 +157,8 @@ def claim(connection: Connection) -> AutomatedBuild | None:
     busy = {(row.repository_id, row.tag) for row in rows if row.state == BuildStatus.RUNNING}
     for row in rows:
         if row.state == BuildStatus.PENDING and (row.repository_id, row.tag) not in busy:
-            connection.execute(
-                update(builds)
-                .filter_by(id=row.id)
-                .values(
-                    state=BuildStatus.RUNNING.value,
-                    attempts=row.attempts + 1,
-                    started_ns=time.time_ns(),
-                )
-            )
+            begun = {"attempts": row.attempts + 1, "started_ns": time.time_ns()}
+            _set(connection, row.id, state=BuildStatus.RUNNING.value, **begun)
             return get(connection, row.id)
     return None
 
@@ -198,16 +178,18 @@ def recover(connection: Connection) -> list[AutomatedBuild]:
         elif found.attempts >= ATTEMPTS:
             finish(connection, found.id, BuildStatus.ERROR, f"cut off {ATTEMPTS} times")
         else:
-            connection.execute(
-                update(builds).filter_by(id=found.id).values(state=BuildStatus.PENDING.value)
-            )
+            _set(connection, found.id, state=BuildStatus.PENDING.value)
             again.append(found)
     return again
 
 
 def note_commit(connection: Connection, build_id: int, commit: str) -> None:
     """Record the git commit that the build uses."""
-    connection.execute(update(builds).filter_by(id=build_id).values(commit=commit[:64]))
+    _set(connection, build_id, commit=commit[:64])
+
+
+def _set(connection: Connection, build_id: int, **values: object) -> None:
+    connection.execute(update(builds).filter_by(id=build_id).values(values))
 
 
 def finish(
@@ -227,10 +209,10 @@ def finish(
 
 
 def request_cancel(connection: Connection, found: AutomatedBuild) -> None:
-    """Cancel a waiting build, or flag a running one for its runner. Raises BuildEnded."""
+    """Cancel a waiting build, or flag a running one for its runner. Raises Conflict."""
     if not found.is_open:
-        raise BuildEnded(found.state)
-    connection.execute(update(builds).filter_by(id=found.id).values(cancel_requested=True))
+        raise Conflict(f"the build has ended already: {found.state}")
+    _set(connection, found.id, cancel_requested=True)
     if found.state == BuildStatus.PENDING:
         finish(connection, found.id, BuildStatus.CANCELLED, "cancelled before it began")
 

@@ -37,7 +37,7 @@ class GitRemote:
 
 
 def parse_remote(text: str, folders: Sequence[Path] = ()) -> GitRemote:
-    """Check a git address; file URLs must lie below one of `folders`. Raises BadRemote."""
+    """Check a git address; file URLs must lie below one of `folders`. Raises BadSourceUrl."""
     text = text.strip()
     if not text or len(text) > _URL_MOST or not text.isprintable() or " " in text:
         raise BadSourceUrl("the source must be a URL without blanks")

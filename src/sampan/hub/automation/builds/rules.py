@@ -21,7 +21,7 @@ from sampan.hub.tidying.patterns import (
     is_expression,
     matches_any,
 )
-from sampan.lib.dataclass import dataclass
+from sampan.lib.dataclass import dataclass, replace
 
 if TYPE_CHECKING:
     import re2
@@ -117,7 +117,7 @@ def _is_pattern(source: str) -> bool:
 
 
 def check_rule(rule: BuildRule) -> BuildRule:
-    """Return the rule in its normal form. Raises BadRule."""
+    """Return the rule in its normal form. Raises BadBuildRule."""
     if rule.source_type not in _REF:
         raise BadBuildRule("a rule is about a branch or a tag")
     texts = (rule.source, rule.docker_tag, rule.dockerfile, rule.build_context)
@@ -126,15 +126,7 @@ def check_rule(rule: BuildRule) -> BuildRule:
     _check_source(rule.source)
     _check_tag(rule)
     dockerfile, context = _normalise_paths(rule.dockerfile, rule.build_context)
-    return BuildRule(
-        rule.source_type,
-        rule.source,
-        rule.docker_tag,
-        dockerfile,
-        context,
-        rule.autobuild,
-        rule.build_caching,
-    )
+    return replace(rule, dockerfile=dockerfile, build_context=context)
 
 
 def _check_source(source: str) -> None:

@@ -8,19 +8,18 @@ same file.
 import asyncio
 import logging
 import shutil
-from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
-from typing import Protocol
 
 from sampan.hub.automation.builds import queue
 from sampan.hub.automation.builds.logs import BuildLogs
 from sampan.hub.automation.builds.queue import AutomatedBuild, BuildStatus
-from sampan.hub.automation.builds.work import Ending
+from sampan.hub.automation.builds.work import BuildWork, Ending
 from sampan.hub.db.engine import HubDatabase
 from sampan.lib.concurrency.cleanup import run_shielded
-from sampan.lib.concurrency.tasks import TaskGroup
+from sampan.lib.concurrency.tasks import TaskGroup, repeat
 from sampan.lib.concurrency.workers import Workers
+from sampan.lib.dataclass import dataclass, field
 from sampan.lib.log import fields
 
 log = logging.getLogger(__name__)
@@ -29,36 +28,19 @@ LOOK_EVERY_S = 5.0
 SWEEP_EVERY_S = 3600.0
 
 
-class Work(Protocol):
-    """Runs one claimed build; raises only when it is cancelled."""
-
-    async def run(self, build: AutomatedBuild) -> Ending: ...
-
-
+@dataclass(slots=True, eq=False, repr=False)
 class BuildRunner:
     """Runs queued builds. Call `wake` and `cancel` on the event loop, after the commit."""
 
-    def __init__(
-        self,
-        *,
-        database: HubDatabase,
-        workers: Workers,
-        work: Work,
-        logs: BuildLogs,
-        scratch: Path,
-        parallel: int = 2,
-        ended: Callable[[], None] = lambda: None,
-    ) -> None:
-        self._database = database
-        self._workers = workers
-        self._work = work
-        self._logs = logs
-        self._scratch = scratch
-        self._places = parallel
-        self._ended = ended
-        self._running: dict[int, asyncio.Task[None] | None] = {}
-        self._cancelled: set[int] = set()
-        self._wake = asyncio.Event()
+    database: HubDatabase
+    workers: Workers
+    work: BuildWork
+    logs: BuildLogs
+    scratch: Path
+    parallel: int
+    _running: dict[int, asyncio.Task[None] | None] = field(default_factory=dict)
+    _cancelled: set[int] = field(default_factory=set)
+    _wake: asyncio.Event = field(default_factory=asyncio.Event)
 
     def wake(self) -> None:
         self._wake.set()
@@ -74,7 +56,8 @@ class BuildRunner:
         """Run queued builds until cancelled."""
         await self._recover()
         async with TaskGroup() as tasks:
-            tasks.create_task(self._sweep())
+            sweep = repeat(self._sweep, every_s=SWEEP_EVERY_S, complaint="old logs not removed")
+            tasks.create_task(sweep)
             while True:
                 try:
                     await self._hear_cancels()
@@ -88,9 +71,9 @@ class BuildRunner:
 
     async def _recover(self) -> None:
         """Clear the scratch folder, and requeue the builds that the hub's stop interrupted."""
-        await self._workers.run(_clear, self._scratch)
-        for build in await self._database.write(queue.recover):
-            out = self._logs.writer(build.id)
+        await self.workers.run(_clear, self.scratch)
+        for build in await self.database.write(queue.recover):
+            out = self.logs.writer(build.id)
             out.line("The hub was stopped: starting again")
             await out.flush()
             log.info(fields("build taken up again", build=build.id, attempt=build.attempts + 1))
@@ -99,16 +82,16 @@ class BuildRunner:
         """Stop running builds that were cancelled at another hub on this database."""
         if not self._running:
             return
-        for build_id in await self._database.read(queue.list_unwanted):
+        for build_id in await self.database.read(queue.list_unwanted):
             if build_id in self._running and build_id not in self._cancelled:
                 self.cancel(build_id)
 
     async def _fill(self, tasks: TaskGroup) -> None:
         """Start waiting builds until all places are taken."""
-        while len(self._running) < self._places:
-            if not await self._database.read(queue.has_pending):
+        while len(self._running) < self.parallel:
+            if not await self.database.read(queue.has_pending):
                 return
-            build = await self._database.write(queue.claim)
+            build = await self.database.write(queue.claim)
             if build is None:
                 return
             self._running[build.id] = None
@@ -122,7 +105,7 @@ class BuildRunner:
             if build.id in self._cancelled:  # between the claim and this line
                 return
             self._running[build.id] = asyncio.current_task()
-            ending = await self._work.run(build)
+            ending = await self.work.run(build)
         except Exception:  # the boundary of a build
             log.exception("build broke build=%s", build.id)
             ending = Ending(
@@ -136,27 +119,16 @@ class BuildRunner:
             self.wake()
 
     async def _finish(self, build: AutomatedBuild, ending: Ending) -> None:
-        await self._database.write(
-            lambda connection: queue.finish(
-                connection, build.id, ending.state, ending.reason, digest=ending.digest
-            )
+        await self.database.write(
+            queue.finish, build.id, ending.state, ending.reason, digest=ending.digest
         )
         log.info(fields("build ended", build=build.id, state=ending.state, reason=ending.reason))
-        self._ended()
 
     async def _sweep(self) -> None:
-        """Remove the logs of builds that are no longer listed, once an hour."""
-        while True:
-            try:
-                ids = await self._workers.run(self._logs.list_ids)
-                known = await self._database.read(
-                    lambda connection: queue.filter_known_ids(connection, ids)  # noqa: B023 - awaited
-                )
-                for each in set(ids) - known:
-                    await self._workers.run(self._logs.remove, each)
-            except Exception:  # the boundary of the task: they only take space
-                log.exception("old logs not removed")
-            await asyncio.sleep(SWEEP_EVERY_S)
+        """Remove the logs of builds that are no longer listed."""
+        ids = await self.workers.run(self.logs.list_ids)
+        for each in set(ids) - await self.database.read(queue.filter_known_ids, ids):
+            await self.workers.run(self.logs.remove, each)
 
 
 def _clear(scratch: Path) -> None:

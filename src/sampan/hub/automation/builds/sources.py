@@ -145,7 +145,7 @@ def list_rules(connection: Connection, repository_id: int) -> list[BuildRule]:
 
 
 def set_rules(connection: Connection, repository_id: int, rules: Sequence[BuildRule]) -> None:
-    """Replace all rules of the source, in this order. Raises BadRule."""
+    """Replace all rules of the source, in this order. Raises BadBuildRule."""
     if len(rules) > RULES_MOST:
         raise BadBuildRule(f"a source has at most {RULES_MOST} rules")
     checked = [check_rule(rule) for rule in rules]

@@ -9,7 +9,6 @@ A call without a right proof says nothing; signatures are compared in constant t
 aren't looked at. Events other than pushes, and deleted refs, are nothing to build.
 """
 
-import hashlib
 import hmac
 from collections.abc import Iterator, Mapping
 from typing import Any
@@ -18,6 +17,7 @@ import msgspec
 
 from sampan.errors import InvalidArgument, Unauthenticated
 from sampan.hub.automation.builds.rules import BRANCH, TAG, SourceRef, parse_ref
+from sampan.hub.automation.webhooks.payload import sign_body
 from sampan.lib.dataclass import dataclass
 
 _PUSHES = {
@@ -66,8 +66,7 @@ def _is_proven(kind: str, headers: Mapping[str, str], body: bytes, secret: str) 
         given = headers.get("X-Gitlab-Token", "")
         return hmac.compare_digest(given.encode(), secret.encode())
     name = "X-Hub-Signature-256" if kind == "X-GitHub-Event" else "X-Hub-Signature"
-    expected = "sha256=" + hmac.new(secret.encode(), body, hashlib.sha256).hexdigest()
-    return hmac.compare_digest(headers.get(name, "").encode(), expected.encode())
+    return hmac.compare_digest(headers.get(name, "").encode(), sign_body(secret, body).encode())
 
 
 def _read_ref(shape: dict[str, Any]) -> Iterator[PushedRef]:

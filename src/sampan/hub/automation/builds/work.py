@@ -23,13 +23,17 @@ import shutil
 import tempfile
 from collections.abc import AsyncIterator, Sequence
 from pathlib import Path
-from typing import Any, Protocol
+from typing import Any
 
 from sqlalchemy import Connection
 
 from sampan.errors import InvalidArgument, SampanError
+from sampan.hub.accounts.permissions import TokenScope
 from sampan.hub.accounts.repository_access import HubRepository
+from sampan.hub.accounts.scopes import PULL, PUSH, REPOSITORY, Grant
+from sampan.hub.accounts.signing import Signer
 from sampan.hub.accounts.users import Principal
+from sampan.hub.auth.access import SERVICE
 from sampan.hub.automation.builds import queue, sources
 from sampan.hub.automation.builds.checkout import Checkout
 from sampan.hub.automation.builds.context import pack
@@ -45,7 +49,7 @@ from sampan.hub.db.engine import HubDatabase
 from sampan.lib.concurrency.cleanup import run_shielded
 from sampan.lib.concurrency.tasks import tasks_beside
 from sampan.lib.concurrency.workers import Workers
-from sampan.lib.dataclass import KW_ONLY, dataclass
+from sampan.lib.dataclass import dataclass
 from sampan.lib.git import GitFailed
 from sampan.lib.log import fields
 
@@ -58,16 +62,24 @@ PUSH_LIMIT_S = 1800
 PUSHES = 3
 
 
-class BuildTokenIssuer(Protocol):
-    """Makes the registry tokens that the engine uses for a build, valid for `life_s`."""
+@dataclass(frozen=True, slots=True)
+class BuildTokens:
+    """Signs the registry tokens that the engine uses for a build, valid for `life_s`."""
+
+    signer: Signer
 
     def to_pull(self, caller: Principal, life_s: int) -> str:
-        """Return an identity token for whatever the caller may pull at the time of its use."""
-        ...
+        """Sign an identity token for whatever the caller may pull at the time of its use."""
+        return self.signer.refresh_token(
+            caller.name, scope=TokenScope.READ, stamp=caller.stamp, life_s=life_s
+        )
 
     def to_push(self, caller: Principal, repository: str, life_s: int) -> str:
-        """Return a registry token for this repository alone."""
-        ...
+        """Sign a registry token with which a build pushes to this repository alone."""
+        grant = Grant(REPOSITORY, repository, (PULL, PUSH))
+        return self.signer.registry_token(
+            caller.name, SERVICE, [grant], life_s=life_s, token_id=caller.token_id
+        )
 
 
 @dataclass(frozen=True, slots=True)
@@ -81,16 +93,6 @@ class BuildFailed(InvalidArgument):
     """The engine's complaint about the Dockerfile or the push."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class BuildSettings:
-    """`registry` is the hub's host and port as the engine reaches it."""
-
-    registry: str
-    scratch: Path
-    folders: tuple[Path, ...] = ()
-    limit_s: int = 7200
-
-
 @dataclass(frozen=True, slots=True)
 class _Permit:
     """A source with the caller whose rights it is built with."""
@@ -100,19 +102,20 @@ class _Permit:
     repository: HubRepository
 
 
-@dataclass(slots=True, eq=False, repr=False)
+@dataclass(slots=True, eq=False, repr=False, kw_only=True)
 class BuildWork:
-    """Carries out builds, several at once."""
+    """Carries out builds, several at once. `registry` is the hub as the engine reaches it."""
 
-    settings: BuildSettings
-    _: KW_ONLY
+    registry: str
+    scratch: Path
+    limit_s: int
     database: HubDatabase
     workers: Workers
     sealer: SecretSealer
     checkout: Checkout
     engine: Engine
     logs: BuildLogs
-    tokens: BuildTokenIssuer
+    tokens: BuildTokens
 
     async def run(self, build: AutomatedBuild) -> Ending:
         out = self.logs.writer(build.id)
@@ -130,11 +133,11 @@ class BuildWork:
     async def _try_build(self, build: AutomatedBuild, out: LogWriter) -> Ending:
         """Run the build within its time limit, and turn any failure into its ending."""
         try:
-            async with asyncio.timeout(self.settings.limit_s):
+            async with asyncio.timeout(self.limit_s):
                 digest = await self._build(build, out)
             return Ending(BuildStatus.SUCCESS, digest=digest)
         except TimeoutError:
-            return Ending(BuildStatus.ERROR, f"not done within {self.settings.limit_s} s")
+            return Ending(BuildStatus.ERROR, f"not done within {self.limit_s} s")
         except InvalidArgument as error:
             return Ending(BuildStatus.FAILED, error.message)
         except SampanError as error:
@@ -146,11 +149,8 @@ class BuildWork:
     async def _build(self, build: AutomatedBuild, out: LogWriter) -> str:
         """Fetch, build and push; return the image's digest."""
         source = (await self._check_rights(build)).source
-        scratch = Path(
-            await self.workers.run(
-                tempfile.mkdtemp, prefix=f"{build.id}-", dir=self.settings.scratch
-            )
-        )
+        made = await self.workers.run(tempfile.mkdtemp, prefix=f"{build.id}-", dir=self.scratch)
+        scratch = Path(made)
         try:
             context = await self._fetch_context(build, source, scratch, out)
             image = await self._build_image(build, context, out)
@@ -174,7 +174,7 @@ class BuildWork:
         self, build: AutomatedBuild, source: GitBuildSource, scratch: Path, out: LogWriter
     ) -> Path:
         """Check out the build's ref and return the path of its packed context."""
-        remote = parse_remote(source.url, self.settings.folders)
+        remote = parse_remote(source.url, self.checkout.folders)
         key = self.sealer.open(source.deploy_key) if source.deploy_key else ""
         out.line(f"Fetching {source.url}")
         try:
@@ -184,17 +184,15 @@ class BuildWork:
             out.write(error.message + "\n")
             raise
         out.line(f"At commit {tree.commit}")
-        await self.database.write(
-            lambda connection: queue.note_commit(connection, build.id, tree.commit)
-        )
+        await self.database.write(queue.note_commit, build.id, tree.commit)
         context = scratch / "context.tar"
         await self.workers.run(pack, tree.path, build.build_context, build.dockerfile, context)
         return context
 
     async def _build_image(self, build: AutomatedBuild, context: Path, out: LogWriter) -> str:
         """Build the image and return its id."""
-        permit, host = await self._check_rights(build), self.settings.registry
-        token = self.tokens.to_pull(permit.caller, self.settings.limit_s)
+        permit, host = await self._check_rights(build), self.registry
+        token = self.tokens.to_pull(permit.caller, self.limit_s)
         cache = self._name_cache(build, permit) if build.build_caching else ""
         recipe = Recipe(
             cache=cache,
@@ -224,7 +222,7 @@ class BuildWork:
     def _name_cache_space(self, permit: _Permit) -> str:
         """Name the account's own cache; a later account of the same name gets another."""
         account = permit.caller.account
-        return _hash(self.settings.registry, permit.caller.name, account and account.created_ns)
+        return _hash(self.registry, permit.caller.name, account and account.created_ns)
 
     def _name_cache(self, build: AutomatedBuild, permit: _Permit) -> str:
         """Return the image name under which the engine keeps this build's cache."""
@@ -234,7 +232,7 @@ class BuildWork:
 
     async def _push(self, build: AutomatedBuild, image: str, out: LogWriter) -> str:
         """Push the built image to the hub under the build's tag, and return its digest."""
-        permit, host = await self._check_rights(build), self.settings.registry
+        permit, host = await self._check_rights(build), self.registry
         name = f"{host}/{permit.repository.path}"
         out.line(f"Pushing {name}:{build.tag}")
         token = self.tokens.to_push(permit.caller, permit.repository.path, PUSH_LIMIT_S)

@@ -17,7 +17,7 @@ import uuid
 from collections.abc import Collection, Sequence
 from urllib.parse import urlsplit
 
-from sqlalchemy import Connection, delete, func, insert, select, update
+from sqlalchemy import Connection, Update, delete, func, insert, select, update
 
 from sampan.errors import NotFound
 from sampan.hub.accounts.repository_access import get_repository
@@ -71,14 +71,6 @@ class DeliveryAttempt:
 
 
 @dataclass(frozen=True, slots=True)
-class WebhookMessage:
-    event: str
-    tag: str
-    payload: str
-    replay_of: str | None = None
-
-
-@dataclass(frozen=True, slots=True)
 class Claimed:
     """A delivery whose attempt has begun, with all that is needed to send it; `secret` is
     sealed.
@@ -116,14 +108,10 @@ def collect(connection: Connection, base_url: str, now_ns: int) -> int:
         ]
         if not hooks:
             continue
-        payload = build_push_payload(
-            connection,
-            event.repository_id,
-            Push(event.tag, event.pusher or "", event.time_ns),
-            base_url,
-        )
+        push = Push(event.tag, event.pusher or "", event.time_ns)
+        payload = build_push_payload(connection, event.repository_id, push, base_url)
         for hook in hooks:
-            add(connection, hook.id, WebhookMessage(PUSH, event.tag, payload), now_ns)
+            _add(connection, hook.id, now_ns, event=PUSH, tag=event.tag, payload=payload)
     ids = [event.id for event in events]
     if ids:
         connection.execute(delete(push_events).where(push_events.c.id.in_(ids)))
@@ -138,24 +126,15 @@ def build_push_payload(
     return make_payload(repository, push, base_url=base_url, automated=automated)
 
 
-def add(connection: Connection, webhook_id: int, message: WebhookMessage, now_ns: int) -> str:
-    """Create a delivery that is due at once, and return its id."""
-    delivery_id = str(uuid.uuid4())
+def _add(connection: Connection, webhook_id: int, now_ns: int, **message: str) -> str:
+    """Create a delivery of an `event`, `tag` and `payload` that is due at once; return its id."""
+    made = str(uuid.uuid4())
+    due = {"state": PENDING, "created_ns": now_ns, "next_try_ns": now_ns}
     connection.execute(
-        insert(webhook_deliveries).values(
-            id=delivery_id,
-            webhook_id=webhook_id,
-            event=message.event,
-            tag=message.tag,
-            payload=message.payload,
-            state=PENDING,
-            created_ns=now_ns,
-            next_try_ns=now_ns,
-            replay_of=message.replay_of,
-        )
+        insert(webhook_deliveries).values(id=made, webhook_id=webhook_id, **due, **message)
     )
     _prune_ended_deliveries(connection, webhook_id)
-    return delivery_id
+    return made
 
 
 def _prune_ended_deliveries(connection: Connection, webhook_id: int) -> None:
@@ -172,13 +151,14 @@ def add_test(connection: Connection, hook: Webhook, who: str, base_url: str) -> 
     """Create a delivery as if `who` had pushed the tag `test`, and return its id."""
     now = time.time_ns()
     payload = build_push_payload(connection, hook.repository_id, Push("test", who, now), base_url)
-    return add(connection, hook.id, WebhookMessage(TEST, "test", payload), now)
+    return _add(connection, hook.id, now, event=TEST, tag="test", payload=payload)
 
 
 def replay(connection: Connection, found: Delivery) -> str:
     """Create a delivery of the same payload and return its new id: receivers drop known ids."""
-    message = WebhookMessage(found.event, found.tag, found.payload, found.replay_of or found.id)
-    return add(connection, found.webhook_id, message, time.time_ns())
+    message = {"event": found.event, "tag": found.tag, "payload": found.payload}
+    first = found.replay_of or found.id
+    return _add(connection, found.webhook_id, time.time_ns(), replay_of=first, **message)
 
 
 def list_due(connection: Connection, now_ns: int, busy: Collection[str]) -> list[DueDelivery]:
@@ -247,14 +227,10 @@ def claim(
     number = row.attempts + 1
     # what waited for its next try since before its owner lost the repository isn't sent either
     if number > schedule.attempts or not can_act(connection, row.creator, row.repository_id):
-        _update_pending_delivery(
-            connection, delivery_id, state=FAILED, next_try_ns=None, finished_ns=now_ns
-        )
+        _end(connection, delivery_id, FAILED, now_ns)
         return None
-    pause_ns = schedule.pause_ns(number, chance)
-    _update_pending_delivery(
-        connection, delivery_id, attempts=number, next_try_ns=now_ns + pause_ns
-    )
+    later_ns = now_ns + schedule.pause_ns(number, chance)
+    connection.execute(_change(delivery_id).values(attempts=number, next_try_ns=later_ns))
     connection.execute(
         insert(webhook_attempts).values(delivery_id=delivery_id, number=number, started_ns=now_ns)
     )
@@ -280,19 +256,18 @@ def record(
         )
     )
     if outcome.succeeded:
-        _update_pending_delivery(
-            connection, claimed.id, state=DELIVERED, next_try_ns=None, finished_ns=now_ns
-        )
+        _end(connection, claimed.id, DELIVERED, now_ns)
     elif claimed.number >= schedule.attempts:
-        _update_pending_delivery(
-            connection, claimed.id, state=FAILED, next_try_ns=None, finished_ns=now_ns
-        )
+        _end(connection, claimed.id, FAILED, now_ns)
 
 
-def _update_pending_delivery(connection: Connection, delivery_id: str, **values: object) -> None:
-    connection.execute(
-        update(webhook_deliveries).filter_by(id=delivery_id, state=PENDING).values(**values)
-    )
+def _change(delivery_id: str) -> Update:
+    return update(webhook_deliveries).filter_by(id=delivery_id, state=PENDING)
+
+
+def _end(connection: Connection, delivery_id: str, state: str, now_ns: int) -> None:
+    change = _change(delivery_id).values(state=state, next_try_ns=None, finished_ns=now_ns)
+    connection.execute(change)
 
 
 def note_interrupted(connection: Connection) -> None:

@@ -12,13 +12,12 @@ import asyncio
 import logging
 import random
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from contextlib import suppress
-from typing import Protocol
 
 from sqlalchemy import Connection
 
-from sampan.hub.automation.outgoing import PostOutcome
+from sampan.hub.automation.outgoing import Poster, PostOutcome
 from sampan.hub.automation.sealing import SealBroken, SecretSealer
 from sampan.hub.automation.webhooks import deliveries
 from sampan.hub.automation.webhooks.deliveries import Claimed
@@ -26,6 +25,7 @@ from sampan.hub.automation.webhooks.fairness import AT_ONCE, DueDelivery, RetryS
 from sampan.hub.automation.webhooks.payload import make_headers
 from sampan.hub.db.engine import HubDatabase
 from sampan.lib.concurrency.tasks import TaskGroup
+from sampan.lib.dataclass import dataclass, field
 from sampan.lib.log import fields
 
 log = logging.getLogger(__name__)
@@ -33,36 +33,20 @@ log = logging.getLogger(__name__)
 LOOK_EVERY_S = 1.0
 
 
-class WebhookSender(Protocol):
-    """Sends one attempt, several at once; a receiver's faults are outcomes, not exceptions."""
-
-    async def post(self, url: str, body: bytes, headers: Mapping[str, str]) -> PostOutcome: ...
-
-
+@dataclass(slots=True, eq=False, repr=False, kw_only=True)
 class WebhookDispatcher:
     """Sends due deliveries. `clock_ns` is Unix time, `chance` a random number from 0 to 1."""
 
-    def __init__(
-        self,
-        *,
-        database: HubDatabase,
-        sealer: SecretSealer,
-        sender: WebhookSender,
-        base_url: str,
-        schedule: RetrySchedule | None = None,
-        clock_ns: Callable[[], int] = time.time_ns,
-        chance: Callable[[], float] = random.random,
-    ) -> None:
-        self._database = database
-        self._sealer = sealer
-        self._sender = sender
-        self._base_url = base_url
-        self._schedule = schedule or RetrySchedule()
-        self._clock_ns = clock_ns
-        self._chance = chance
-        self._wake = asyncio.Event()
-        self._busy: dict[str, DueDelivery] = {}  # deliveries being sent
-        self._next_ns: int | None = 0  # when something is due; None: nothing waits
+    database: HubDatabase
+    sealer: SecretSealer
+    sender: Poster
+    base_url: str
+    schedule: RetrySchedule = field(default_factory=RetrySchedule)
+    clock_ns: Callable[[], int] = time.time_ns
+    chance: Callable[[], float] = random.random
+    _wake: asyncio.Event = field(default_factory=asyncio.Event)
+    _busy: dict[str, DueDelivery] = field(default_factory=dict)  # deliveries being sent
+    _next_ns: int | None = 0  # when something is due; None: nothing waits
 
     def wake(self) -> None:
         """Look for due deliveries now. Call it on the event loop."""
@@ -71,7 +55,7 @@ class WebhookDispatcher:
 
     async def run(self) -> None:
         """Send deliveries until cancelled; attempts that are cut off then are repeated later."""
-        await self._database.write(deliveries.note_interrupted)
+        await self.database.write(deliveries.note_interrupted)
         async with TaskGroup() as sending:
             while True:
                 try:
@@ -87,23 +71,21 @@ class WebhookDispatcher:
     async def round(self, sending: TaskGroup) -> bool:
         """Start the due deliveries in `sending`, and return whether there was anything to do."""
         collected = await self._collect()
-        now = self._clock_ns()
+        now = self.clock_ns()
         if not collected and (self._next_ns is None or now < self._next_ns):
             return False
         claimed = await self._claim(now)
         for each in claimed:
             sending.create_task(self._send(each))
-        self._next_ns = await self._database.read(deliveries.find_next_due_ns)
+        self._next_ns = await self.database.read(deliveries.find_next_due_ns)
         return bool(collected or claimed)
 
     async def _collect(self) -> int:
         """Turn the waiting push events into deliveries, and return the number of events."""
-        if not await self._database.read(deliveries.has_events):
+        if not await self.database.read(deliveries.has_events):
             return 0
-        now = self._clock_ns()
-        return await self._database.write(
-            lambda connection: deliveries.collect(connection, self._base_url, now)
-        )
+        now = self.clock_ns()
+        return await self.database.write(deliveries.collect, self.base_url, now)
 
     async def _claim(self, now: int) -> list[Claimed]:
         """Claim as many due deliveries as may be sent now, and mark them as busy."""
@@ -112,7 +94,7 @@ class WebhookDispatcher:
             # those being sent may be due again already, when their receiver is slow
             waiting = deliveries.list_due(connection, now, busy.keys())
             claims = (
-                (each, deliveries.claim(connection, each.id, now, self._schedule, self._chance()))
+                (each, deliveries.claim(connection, each.id, now, self.schedule, self.chance()))
                 for each in choose(waiting, busy.values())
             )
             return [(each, claimed) for each, claimed in claims if claimed is not None]
@@ -120,7 +102,7 @@ class WebhookDispatcher:
         busy = dict(self._busy)
         if len(busy) >= AT_ONCE:
             return []
-        begun = await self._database.write(begin)
+        begun = await self.database.write(begin)
         self._busy |= {each.id: each for each, _ in begun}
         return [claimed for _, claimed in begun]
 
@@ -128,12 +110,8 @@ class WebhookDispatcher:
         """Send a claimed delivery, record the outcome, and free its slot."""
         try:
             outcome = await self._post(claimed)
-            ended = self._clock_ns()
-            await self._database.write(
-                lambda connection: deliveries.record(
-                    connection, claimed, outcome, ended, self._schedule
-                )
-            )
+            ended = self.clock_ns()
+            await self.database.write(deliveries.record, claimed, outcome, ended, self.schedule)
         except Exception:  # the boundary of the task: it is due again after its pause
             log.exception("webhook delivery not recorded delivery=%s", claimed.id)
         else:
@@ -153,8 +131,8 @@ class WebhookDispatcher:
     async def _post(self, claimed: Claimed) -> PostOutcome:
         body = claimed.payload.encode()
         try:
-            secret = self._sealer.open(claimed.secret)
+            secret = self.sealer.open(claimed.secret)
         except SealBroken as error:
             return PostOutcome(error=error.message)
         headers = make_headers(claimed.id, claimed.event, secret, body)
-        return await self._sender.post(claimed.url, body, headers)
+        return await self.sender.post(claimed.url, body, headers)

@@ -41,11 +41,6 @@ class WebhookNotFound(NotFound):
         super().__init__("no such webhook")
 
 
-class WebhookExists(AlreadyExists):
-    def __init__(self, name: str) -> None:
-        super().__init__(f"the repository has a webhook named {name}")
-
-
 def create(
     connection: Connection,
     repository_id: int,
@@ -58,7 +53,7 @@ def create(
 ) -> tuple[Webhook, str]:
     """Create a webhook and return it with its secret, a random one unless the receiver has its own.
 
-    Raises InvalidArgument, Conflict, WebhookExists.
+    Raises InvalidArgument, Conflict, AlreadyExists.
     """
     secret = secret.strip() or make_secret()
     if not (16 <= len(secret) <= 200 and secret.isascii() and secret.isprintable()):
@@ -66,7 +61,7 @@ def create(
     name, url = check_name(name), check_url(url)
     held = list_webhooks(connection, repository_id)
     if any(each.name == name for each in held):
-        raise WebhookExists(name)
+        raise AlreadyExists(f"the repository has a webhook named {name}")
     if len(held) >= HOOKS_MOST:
         raise Conflict(f"a repository has at most {HOOKS_MOST} webhooks")
     made = connection.execute(

@@ -72,7 +72,7 @@ async def add_user(visit: Visit) -> Reply:
     form, name = visit.form, visit.form["name"].lower()
     hashed = await visit.hash_password(form["password"], name)
     create = partial(users.create, email=form["email"], is_admin=form["admin"] == "yes")
-    await visit.write(lambda connection: create(connection, name, password_hash=hashed))
+    await visit.write(create, name, password_hash=hashed)
     return visit.redirect("/admin/users", note="saved")
 
 

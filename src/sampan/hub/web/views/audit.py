@@ -1,7 +1,6 @@
 """The audit log on pages: the hub's for administrators, a namespace's for its owners."""
 
 from datetime import UTC, datetime
-from functools import partial
 from typing import Any
 
 from aiohttp import web
@@ -70,7 +69,7 @@ async def download(visit: Visit) -> web.StreamResponse:
         }
     )
     await response.prepare(visit.request)
-    while found := await visit.read(partial(list_after, wanted=wanted, after=last)):
+    while found := await visit.read(list_after, wanted=wanted, after=last):
         await response.write(b"".join(each.json() + b"\n" for each in found))
         last = found[-1].id
     await response.write_eof()

@@ -31,7 +31,7 @@ def show(visit: Visit, connection: Connection, made: Sequence[str] = ()) -> Repl
 async def begin(visit: Visit) -> Reply:
     """Start setting up two-factor codes, and show the secret with its QR code."""
     account, known = visit.account(), visit.services.second_step.codes
-    secret = await visit.write(lambda connection: known.begin(connection, account))
+    secret = await visit.write(known.begin, account)
     picture = draw_code(secret, name=account.name, host=visit.services.registry_host(visit.request))
     return visit.render("codes.html", tab="codes", left=0, made=(), secret=secret, picture=picture)
 
@@ -56,7 +56,7 @@ async def change(visit: Visit) -> Reply:
     account, step = visit.account(), visit.services.second_step
     await visit.services.workers.run(step.check_code, account, visit.form["code"], visit.address)
     if visit.form["action"] != "off":
-        made = await visit.write(lambda c: step.codes.renew_recovery_codes(c, account))
+        made = await visit.write(step.codes.renew_recovery_codes, account)
         return await visit.show(show, made=made)
 
     def work(connection: Connection) -> Account:

@@ -94,7 +94,7 @@ class CompanyPages:
             arrival = await self._provider.finish(visit.query("code"), journey, back)
             if journey.account_id:
                 return await self._link(visit, journey, arrival)
-            account = await visit.write(lambda c: self._admit(c, arrival, journey.name))
+            account = await visit.write(self._admit, arrival, journey.name)
         except (TakenByAnother, NoNameHere) as error:
             return refuse(visit, "login.html", error, next=after, asks_name="yes")
         except SampanError as error:

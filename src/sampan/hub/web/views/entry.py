@@ -2,13 +2,7 @@
 
 from sqlalchemy import Connection
 
-from sampan.errors import (
-    AlreadyExists,
-    InvalidArgument,
-    SampanError,
-    Unauthenticated,
-    Unavailable,
-)
+from sampan.errors import AlreadyExists, InvalidArgument, SampanError, Unauthenticated, Unavailable
 from sampan.hub.accounts import invitations, links, sessions
 from sampan.hub.accounts.logins import LoginAttempt
 from sampan.hub.accounts.names import check_email, check_namespace, check_password
@@ -23,7 +17,7 @@ async def ask_to_confirm(visit: Visit, account: Account) -> None:
     post = visit.services.post
     if post.is_on:
         post.count_caused(account.name)
-        secret = await visit.write(lambda c: links.create_for(c, links.CONFIRM, account))
+        secret = await visit.write(links.create_for, links.CONFIRM, account)
         post.send(post.writer.confirmation(account, secret))
 
 
@@ -82,11 +76,11 @@ async def show_sign_up(visit: Visit) -> Reply:
 
 
 async def _check_way_in(visit: Visit, secret: str) -> str:
-    """Return the invited address, or "" without an invitation. Raises SignUpClosed, LinkOver."""
+    """Return the invited address, or "" without an invitation. Raises Denied, LinkOver."""
     if not secret:
         visit.services.sign_ups.check_open()
         return ""
-    return (await visit.read(lambda connection: invitations.find(connection, secret))).link.email
+    return (await visit.read(invitations.find, secret)).link.email
 
 
 async def sign_up(visit: Visit) -> Reply:

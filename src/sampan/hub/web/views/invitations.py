@@ -30,7 +30,7 @@ async def _change(visit: Visit, organisation: Organisation | None, page: View, p
     """Withdraw an invitation or invite people; `page` shows the links that weren't mailed."""
     form, inviter = visit.form, visit.caller.name
     if form["withdraw"]:
-        await visit.write(lambda c: invitations.withdraw(c, form["withdraw"], organisation))
+        await visit.write(invitations.withdraw, form["withdraw"], organisation)
         return visit.redirect(path, note="removed")
     wanted = invitations.split_addresses(form["emails"])[:MOST_AT_ONCE]
     if not wanted:
@@ -54,7 +54,7 @@ def show(visit: Visit, connection: Connection) -> Reply:
 
 async def accept(visit: Visit) -> Reply:
     account, secret = visit.account(), visit.text("secret")
-    name = await visit.write(lambda c: invitations.accept(c, secret, account))
+    name = await visit.write(invitations.accept, secret, account)
     return visit.redirect(f"/u/{name}" if name else "/", note="joined" if name else "welcome")
 
 

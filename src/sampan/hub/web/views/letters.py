@@ -24,7 +24,7 @@ async def send_reset_link(visit: Visit) -> Reply:
     if not post.is_on:
         raise Unsupported("this hub sends no mail: an administrator can set a new password")
     post.count_request(visit.address)
-    letters = await visit.write(lambda connection: _write_letters(connection, post.writer, given))
+    letters = await visit.write(_write_letters, post.writer, given)
     for letter in letters:
         post.send(letter)
     return visit.render("forgot.html", sent=True, name=given)
@@ -62,9 +62,9 @@ def show_password(visit: Visit, connection: Connection) -> Reply:
 @refilling(show_password, InvalidArgument)
 async def set_password(visit: Visit) -> Reply:
     secret = visit.text("secret")
-    account = await visit.read(lambda c: links.find_account(c, links.PASSWORD, secret))
+    account = await visit.read(links.find_account, links.PASSWORD, secret)
     hashed = await visit.hash_password(visit.form["new_password"], account.name)
-    await visit.write(lambda connection: links.set_new_password(connection, secret, hashed))
+    await visit.write(links.set_new_password, secret, hashed)
     return visit.redirect("/login", note="new-password")
 
 

@@ -1,5 +1,6 @@
 """Access tokens of people and of organisations: made, shown once, switched, revoked."""
 
+import time
 from functools import partial
 
 from sqlalchemy import Connection
@@ -8,7 +9,6 @@ from sampan.errors import InvalidArgument
 from sampan.hub.accounts import access_tokens, organisation_tokens
 from sampan.hub.accounts.limits import make_limits
 from sampan.hub.accounts.permissions import TokenScope
-from sampan.hub.accounts.users import get_now_ns
 from sampan.hub.web.frames import ORGANISATION_PAGE, frame_organisation
 from sampan.hub.web.visit import Reply, Visit, refilling
 
@@ -26,7 +26,7 @@ def _compute_end_ns(days: str) -> int | None:
     """Return when a token that lasts `days` from now expires, or None for "" (never)."""
     if days not in LIVES:
         raise InvalidArgument("choose when the token ends")
-    return get_now_ns() + int(days) * DAY_NS if days else None
+    return time.time_ns() + int(days) * DAY_NS if days else None
 
 
 def _parse_scope(text: str) -> TokenScope:
@@ -39,7 +39,7 @@ def _parse_scope(text: str) -> TokenScope:
 def show(visit: Visit, connection: Connection, made: str = "") -> Reply:
     """Render the user's access tokens; `made` is a new token's value, which no later page shows."""
     found, _, _ = access_tokens.list_tokens(connection, visit.account().id, limit=500)
-    render = partial(visit.render, now_ns=get_now_ns(), scopes=SCOPES, lives=LIVES)
+    render = partial(visit.render, now_ns=time.time_ns(), scopes=SCOPES, lives=LIVES)
     return render("tokens.html", tab="tokens", tokens=found, made=made)
 
 
@@ -73,7 +73,7 @@ def show_shared(visit: Visit, connection: Connection, made: str = "") -> Reply:
     return frame_organisation(visit, found, "tokens")(
         "organisation_tokens.html",
         tokens=organisation_tokens.list_tokens(connection, found)[0],
-        now_ns=get_now_ns(),
+        now_ns=time.time_ns(),
         scopes={scope: SCOPES[scope][0] for scope in (TokenScope.READ, TokenScope.WRITE)},
         lives=LIVES,
         made=made,

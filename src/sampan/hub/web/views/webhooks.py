@@ -94,7 +94,7 @@ def remove(visit: Visit, connection: Connection) -> Reply:
 
 def send_test(visit: Visit, connection: Connection) -> Reply:
     seen, found = _get_webhook(visit, connection)
-    base = visit.services.automation.settings.base_url
+    base = visit.services.automation.config.url
     made = deliveries.add_test(connection, found, visit.caller.name, base)
     visit.wake_automation()
     return visit.redirect_to(seen.repository, f"/webhooks/{found.id}/deliveries/{made}", "sent")
