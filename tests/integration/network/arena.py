@@ -5,7 +5,7 @@ import os
 import socket
 import struct
 import subprocess
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from ipaddress import ip_address, ip_interface
 
 from integration.harness import PATIENCE
@@ -133,6 +133,10 @@ class Place:
 
     def knock(self, target, address=None, port=80):
         """Return "open", "dropped" or "refused" for a connection to the target's server."""
+        for place in (self, target):  # a new interface may lose its first packets
+            for gateway in place.list_gateways():
+                with suppress(ConnectionRefusedError):
+                    place.connect(gateway, 1)
         target.serve()
         try:
             self.connect(address or target.ipv4, port, timeout_s=DROPPED_S)

@@ -124,7 +124,6 @@ async def test_networks_and_unpublished_ports_are_closed(arena, network, outside
     there = await arena.run(network)
     assert arena.reaches(there, there.ipv6) == GATEWAY
     for client in (await arena.run(await arena.create("other", OTHER)), outside):
-        client.reaches(arena, GATEWAY)  # now it knows its router
         assert client.knock(there, there.ipv6) == "dropped"
 
 
