@@ -233,7 +233,7 @@ def test_slirp4netns_and_a_delegated_group_work_and_nothing_stays():
         identifier = account.sampan("run", "-d", *WEB).stdout.strip()
         account.sampan("pause", identifier)
         [events] = account.groups[0].glob(f"*/{identifier}/cgroup.events")
-        assert "frozen 1" in events.read_text()
+        eventually(lambda: "frozen 1" in events.read_text())  # the kernel takes its time
         account.remove_containers()
         account.stop()
         eventually(lambda: not find_processes(account, "netns-engine"))
