@@ -26,7 +26,7 @@ from aiohttp import web
 
 from sampan.errors import Conflict, InvalidArgument, SampanError
 from sampan.hub.config import BadHubUsage, HubConfig, load
-from sampan.hub.stalls import StallWatch
+from sampan.hub.stalls import watch_stalls
 from sampan.lib import log as logs
 from sampan.lib.concurrency.tasks import handle_signal, tasks_beside
 from sampan.lib.log import fields
@@ -121,9 +121,7 @@ async def _serve(config: HubConfig, listener: socket.socket, tls: ssl.SSLContext
     for number in (signal.SIGTERM, signal.SIGINT):
         handle_signal(number, stop.set)
     loop.set_default_executor(ThreadPoolExecutor(RESOLVERS))
-    stalls = StallWatch()
     async with Hub(config) as hub:
-        hub.application.middlewares.insert(0, stalls.note_request)
         runner = web.AppRunner(
             hub.application,
             access_log=None,
@@ -146,7 +144,7 @@ async def _serve(config: HubConfig, listener: socket.socket, tls: ssl.SSLContext
             server = runner.server
             assert server is not None
             async with tasks_beside() as tasks:
-                tasks.create_task(stalls.watch(server))
+                tasks.create_task(watch_stalls(server))
                 await stop.wait()
             notify("STOPPING=1")
         finally:

@@ -12,7 +12,6 @@ import socket
 import struct
 import termios
 import time
-from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import partial
 
@@ -22,8 +21,6 @@ from sampan.lib.concurrency.tasks import repeat
 from sampan.lib.log import fields
 
 log = logging.getLogger(__name__)
-
-Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
 
 LIMIT_S = 600.0
 LOOK_EVERY_S = 15.0
@@ -36,42 +33,29 @@ def count_unsent(transport: asyncio.BaseTransport) -> int:
     return int(struct.unpack("i", found)[0])
 
 
-class StallWatch:
-    """Needs `note_request` among the application's middlewares. Belongs to the event loop."""
+async def watch_stalls(server: web.Server) -> None:
+    """Disconnect the server's stalled clients until cancelled."""
+    look = partial(_disconnect_stalled, server, {})
+    await repeat(look, every_s=LOOK_EVERY_S, complaint="stalled clients not disconnected")
 
-    def __init__(self) -> None:
-        self._requests: dict[object, web.Request] = {}  # by connection
-        self._moved: dict[object, tuple[int, float]] = {}  # bytes so far, and since when
 
-    @web.middleware
-    async def note_request(self, request: web.Request, handler: Handler) -> web.StreamResponse:
-        """Remember the request as its connection's current one while the handler runs."""
-        self._requests[request.protocol] = request
-        try:
-            return await handler(request)
-        finally:
-            del self._requests[request.protocol]
-
-    async def watch(self, server: web.Server) -> None:
-        """Disconnect the server's stalled clients until cancelled."""
-        look = partial(self._disconnect_stalled, server)
-        await repeat(look, every_s=LOOK_EVERY_S, complaint="stalled clients not disconnected")
-
-    async def _disconnect_stalled(self, server: web.Server) -> None:
-
-        before, self._moved, now = self._moved, {}, time.monotonic()
-        for connection in server.connections:
-            if (transport := connection.transport) is None or transport.is_closing():
+async def _disconnect_stalled(server: web.Server, seen: dict[object, tuple[int, float]]) -> None:
+    """Look at all connections once; `seen` keeps the bytes that each has moved, and since when."""
+    before, now = seen.copy(), time.monotonic()
+    seen.clear()
+    for connection in server.connections:
+        if (transport := connection.transport) is None or transport.is_closing():
+            continue
+        request = connection._current_request  # noqa: SLF001 - aiohttp has no public name for it
+        peer = transport.get_extra_info("socket")
+        with suppress(OSError):  # the client has just left
+            if request is not None and request.content.is_eof() and not count_unsent(transport):
                 continue
-            request, peer = self._requests.get(connection), transport.get_extra_info("socket")
-            with suppress(OSError):  # the client has just left
-                if request is not None and request.content.is_eof() and not count_unsent(transport):
-                    continue
-                counts = peer.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _TCP_INFO.size)
-                moved = sum(_TCP_INFO.unpack(counts))
-                known, since_s = before.get(connection, (moved, now))
-                self._moved[connection] = (moved, since_s if moved == known else now)
-                if moved == known and now - since_s > LIMIT_S:
-                    path, address = request.path if request is not None else "", peer.getpeername()
-                    log.warning(fields("stalled client disconnected", remote=address[0], path=path))
-                    peer.shutdown(socket.SHUT_RDWR)  # unlike abort(), this also ends a sendfile
+            counts = peer.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _TCP_INFO.size)
+            moved = sum(_TCP_INFO.unpack(counts))
+            known, since_s = before.get(connection, (moved, now))
+            seen[connection] = (moved, since_s if moved == known else now)
+            if moved == known and now - since_s > LIMIT_S:
+                path, address = request.path if request is not None else "", peer.getpeername()
+                log.warning(fields("stalled client disconnected", remote=address[0], path=path))
+                peer.shutdown(socket.SHUT_RDWR)  # unlike abort(), this also ends a sendfile

@@ -18,7 +18,7 @@ async def _connect(tmp_path, monkeypatch):
     monkeypatch.setattr(stalls, "LIMIT_S", 0)  # two looks without a byte between them
     with (tmp_path / "large").open("wb") as large:
         large.truncate(1 << 30)
-    watch, over = stalls.StallWatch(), asyncio.Event()
+    over, seen = asyncio.Event(), {}
 
     async def answer(request):
         with suppress(ConnectionError):
@@ -27,10 +27,10 @@ async def _connect(tmp_path, monkeypatch):
 
     async def survives():
         await asyncio.sleep(0.05)
-        await watch._disconnect_stalled(runner.server)
+        await stalls._disconnect_stalled(runner.server, seen)
         return bool(runner.server.connections)
 
-    application = web.Application(middlewares=[watch.note_request])
+    application = web.Application()
     application.router.add_route("*", "/{name}", answer)
     runner = web.AppRunner(application)
     await runner.setup()

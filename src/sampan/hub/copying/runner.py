@@ -62,15 +62,10 @@ class Runner:
     async def run(self) -> None:
         """Start rules as they become due, until cancelled; none waits for another's registry."""
         async with TaskGroup() as tasks:
-            start = partial(self._start_due, tasks)
+            start = partial(self.start_due, tasks)
             await repeat(start, every_s=LOOK_EVERY_S, complaint="copies not made")
 
-    async def run_due(self) -> None:
-        """Run the rules that are due now, and wait for their end."""
-        async with TaskGroup() as tasks:
-            await self._start_due(tasks)
-
-    async def _start_due(self, tasks: TaskGroup) -> None:
+    async def start_due(self, tasks: TaskGroup) -> None:
         """Start a task for each copy rule that is due by its schedule or after a push."""
         for name in await self.database.read(_find_pushed):
             await self.database.write(rules.run_now, name=name)

@@ -29,32 +29,23 @@ class UpstreamClient:
     """A client of the mirrored registries. Raises the registry client's errors."""
 
     def __init__(self, upstreams: Iterable[Upstream], proxies: Proxies) -> None:
-        self._pools = {  # a stalled registry takes only its own connections
-            each.name: Registries(
-                RegistrySettings(
-                    insecure=(each.host,) if each.url.startswith("http://") else (),
-                    max_attempts=ATTEMPTS,
-                    proxies=proxies,
-                )
-            )
-            for each in upstreams
-        }
+        plain = tuple(each.host for each in upstreams if each.url.startswith("http://"))
+        settings = RegistrySettings(insecure=plain, max_attempts=ATTEMPTS, proxies=proxies)
+        self._registries = Registries(settings)
 
     async def close(self) -> None:
-        for pool in self._pools.values():
-            await pool.close()
+        await self._registries.close()
 
     async def open(self, upstream: Upstream, name: str) -> Repository:
         insecure = upstream.url.startswith("http://")
         endpoint = RegistryEndpoint(upstream.url, upstream.host, insecure, mirror=True)
-        pool = self._pools[upstream.name]
         return Repository(
-            pool,
+            self._registries,
             endpoint,
             name,
             credentials=upstream.credentials,
             actions=PULL,
-            challenges=await pool.discover(endpoint),
+            challenges=await self._registries.discover(endpoint),
         )
 
     async def ask_digest(self, upstream: Upstream, name: str, tag: str) -> str:

@@ -12,6 +12,7 @@ from sqlalchemy import text
 from sampan.hub.automation_setup import make_copies
 from sampan.hub.commands.copies import copy_entry
 from sampan.hub.copying import rules, runner
+from sampan.lib.concurrency.tasks import TaskGroup
 from unit.hub.running import INDEX, MANIFEST, descriptor, digest_of, index_of
 from unit.hub.servers import wait_until
 from unit.hub.whole import PASSWORD, Visitor, WholeHub
@@ -49,7 +50,12 @@ def run_due(hub):
 
 def start_due(hub):
     copies = make_copies(hub.config, hub.database, hub.services.signer)
-    return asyncio.run_coroutine_threadsafe(copies.run_due(), hub.loop)
+
+    async def run():
+        async with TaskGroup() as tasks:
+            await copies.start_due(tasks)
+
+    return asyncio.run_coroutine_threadsafe(run(), hub.loop)
 
 
 @pytest.fixture(autouse=True)
