@@ -5,6 +5,7 @@ import sys
 from contextlib import closing, suppress
 from pathlib import Path
 
+from integration import forks
 from sampan.hub.accounts import users
 from sampan.hub.db.engine import HubDatabase, make_default_url
 from sampan.lib.concurrency.workers import Workers
@@ -22,6 +23,9 @@ class Hub(Program, RegistryClient):
 
     def start(self):
         self.launch(SAMPAN, "hub", "--root", self.root, "--listen", self.address, *self._options)
+
+    def spawn(self, words):
+        return forks.launch(words, self.log)
 
     def answers(self):
         with suppress(OSError):

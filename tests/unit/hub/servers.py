@@ -52,8 +52,7 @@ class Program(Service):
 
     def launch(self, *words, **options):
         """Start the process and wait until it answers; fail at once if it ends."""
-        with self.log.open("ab") as out:
-            self.process = subprocess.Popen([*map(str, words)], stdout=out, stderr=out, **options)
+        self.process = self.spawn(words, **options)
         read_log = self.log.read_text
         try:
             wait_until(lambda: self.process.poll() is not None or self.answers(), read_log)
@@ -61,6 +60,10 @@ class Program(Service):
         except BaseException:
             self.stop()
             raise
+
+    def spawn(self, words, **options):
+        with self.log.open("ab") as out:
+            return subprocess.Popen([*map(str, words)], stdout=out, stderr=out, **options)
 
     def answers(self):
         with socket.socket() as probe:
