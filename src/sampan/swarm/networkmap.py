@@ -142,9 +142,9 @@ class NetworkStates:
     def _map_keys(self, ends: set[str]) -> dict[str, str]:
         """Return the WireGuard keys of the nodes with these tunnel ends, by tunnel end."""
         return {
-            node.data_path_addr: node.description.encryption_key
-            for node in self._tables.all(Node)
-            if node.data_path_addr in ends and node.description.encryption_key
+            end: node.description.encryption_key
+            for end, node in _map_present(self._tables.all(Node)).items()
+            if end in ends and node.description.encryption_key
         }
 
     def _list_peers(self, network: Network, members: list[Task]) -> Iterator[OverlayPeer]:
@@ -155,12 +155,11 @@ class NetworkStates:
             if node and node.data_path_addr and address:
                 six = find_address(task.networks, network.id, ipv6=True)
                 yield OverlayPeer(address=address, vtep=node.data_path_addr, address6=six)
-        for _, node in (
-            sorted(self._index.users.get(network.id, {}).items()) if network.ingress else ()
-        ):
+        users = self._index.users.get(network.id, {}).values() if network.ingress else ()
+        for end, node in sorted(_map_present(users).items()):
             address = _strip_prefix(map_node_addresses(node)[network.id])
-            if node.data_path_addr and address:
-                yield OverlayPeer(address=address, vtep=node.data_path_addr, node=True)
+            if end and address:
+                yield OverlayPeer(address=address, vtep=end, node=True)
 
     def _list_services(self, network: Network, members: list[Task]) -> Iterator[OverlayService]:
         backends: dict[str, list[Task]] = {}
@@ -222,6 +221,16 @@ class NetworkStates:
                     keeps_source=is_source_kept(service.spec, port),
                     proxy_protocol=get_proxy_protocol(service.spec, port),
                 )
+
+
+def _map_present(nodes: Iterable[Node]) -> dict[str, Node]:
+    """Return the node at each tunnel end: the newest one, preferring those that aren't down.
+
+    A machine that left and joined again has several records. The others must probe its present
+    address and use its present key, or they would take it for silent and avoid its tasks.
+    """
+    ranked = sorted(nodes, key=lambda n: (n.status.state != NodeState.DOWN, n.created_ns, n.id))
+    return {node.data_path_addr: node for node in ranked}
 
 
 def _list_addresses(

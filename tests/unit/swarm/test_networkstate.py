@@ -1,6 +1,7 @@
 """States of overlay networks: derived from the tables, kept up by commits."""
 
 import pytest
+from msgspec.structs import replace
 
 from sampan.network.overlay.model import OverlayName, OverlayPeer
 from sampan.swarm.model import (
@@ -127,6 +128,17 @@ async def test_nodes_need_keys_for_an_encrypted_network_and_get_those_of_the_oth
     assert filters.fits(NodeInfo(nodes[0]))
     assert "no WireGuard for encrypted networks on 1 node" in filters.explain([keyless])
     assert FilterPipeline(plain(), store.tables).fits(keyless)
+
+
+@pytest.mark.parametrize("former", [0, 3], ids=["listed first", "listed last"])
+async def test_a_machine_that_joined_again_is_probed_at_its_new_address_with_its_new_key(former):
+    old = node(former, NodeState.DOWN, description=NodeDescription(encryption_key="old"))
+    new = node(2, description=NodeDescription(encryption_key="new"))
+    old = replace(old, data_path_addr=new.data_path_addr)
+    _, states = await swarm(node(1), new, old, task(1), task(2), encrypted="")
+    front, mesh = states.of("n1")
+    assert front.keys == {"192.0.2.2": "new"}
+    assert [peer.address for peer in mesh.peers if peer.node] == ["10.0.0.1", "10.0.0.2"]
 
 
 async def test_following_commits_gives_what_starting_afresh_gives():
