@@ -10,7 +10,6 @@ import pytest
 from compat.compose.projects import CASES, CORPUS, Case
 from sampan.compose.load.schema import COMPOSE, load_schema
 from sampan.compose.load.yamltree import read_documents
-from turns import choose_by_turn
 
 NEWER = {"pre_start", "pull_refresh_after", "umask"}  # keys that Docker Compose 2.40 doesn't know
 FORMS = ["--format=json", "--format=yaml", "--hash=*"]
@@ -24,9 +23,8 @@ def read(outcome):
     return out, {line.partition("msg=")[2] for line in warnings}
 
 
-@pytest.mark.parametrize(
-    ("name", "form"), [(name, form) for name in CASES for form in choose_by_turn(FORMS, name)]
-)
+@pytest.mark.parametrize("form", FORMS)
+@pytest.mark.parametrize("name", CASES)
 def test_config_prints_what_docker_compose_prints(name, form, tmp_path):
     case, hashes = Case(name), "--hash" in form
     words = [*case.flags, "config", form, *([] if hashes else case.services)]
@@ -74,7 +72,7 @@ LISTED = ["12-dot-env", "29-override-file", "35-extends-other-file"]
 @pytest.mark.parametrize("flags", LISTS + RAW)
 def test_lists_hold_what_docker_compose_lists(flags):
     """Go prints its maps in any order: the lines count."""
-    for case in map(Case, choose_by_turn(LISTED, flags)):
+    for case in map(Case, LISTED):
         expected = read(case.real("config", *flags.split()))[0]
         out = read(case.ours("compose", "config", *flags.split()))[0]
         assert sorted(out.splitlines()) == sorted(expected.splitlines())

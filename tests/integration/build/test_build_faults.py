@@ -10,7 +10,6 @@ from integration.build.remains import check_gone, left, wait_for_processes
 from integration.harness import eventually
 from integration.killing import check_whole, wait_until
 from integration.small_disk import FULL, MIB, engine_on_small_disk
-from turns import choose_by_turn
 
 SLEEP = "sleep 6431"
 MOUNTS = (
@@ -76,7 +75,7 @@ def after_a_step(engine, begin):
 PHASES = [while_uploading, while_placing, while_committing, after_a_step]
 
 
-@pytest.mark.parametrize("phase", [while_running, *choose_by_turn(PHASES, "killed build")])
+@pytest.mark.parametrize("phase", [while_running, *PHASES])
 def test_killed_daemon_leaves_nothing_of_a_build(file_engine, begin, put, inspected, phase):
     engine = file_engine
     client = phase(engine, begin)

@@ -8,13 +8,12 @@ from uuid import uuid4
 import pytest
 
 from integration.hub.hubs import running_hub
-from turns import choose_by_turn
 
 DOCKERFILE = "FROM scratch\nARG TARGETARCH\nCOPY $TARGETARCH common* /\n"
 PLATFORMS = "linux/amd64,linux/arm64"
 
 
-@pytest.fixture(scope="module", params=choose_by_turn(["registry", "hub"], "pushed to"))
+@pytest.fixture(scope="module", params=["registry", "hub"])
 def server(request, registry, tmp_path_factory):
     if request.param == "registry":
         yield registry

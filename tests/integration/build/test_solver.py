@@ -10,7 +10,6 @@ import pytest
 
 from integration.build.remains import check_gone
 from tarballs import make_tar
-from turns import choose_by_turn
 
 MEET = (
     "RUN --mount=type=cache,id=meeting,target=/m "
@@ -185,7 +184,7 @@ def travelling(base):
 FILES = {"f": b"content\n"}
 
 
-@pytest.fixture(params=choose_by_turn(["registry", "local"], "cache"))
+@pytest.fixture(params=["registry", "local"])
 def place(request, registry, tmp_path):
     """Options of --cache-to and --cache-from."""
     if request.param == "registry":
@@ -254,7 +253,7 @@ def test_inline_cache_of_a_pulled_image(built, engine, other_engine, shown, base
     forget(engine, name)
 
 
-@pytest.fixture(params=choose_by_turn(["pull", "load"], "brought"))
+@pytest.fixture(params=["pull", "load"])
 def bring(request, engine, other_engine, tmp_path):
     """bring(name): the image of one engine is in the other, too."""
 

@@ -16,7 +16,6 @@ from contextlib import closing, suppress
 import pytest
 
 from integration.harness import SAMPAN
-from turns import choose_by_turn
 
 from .conftest import NAME, REAL
 
@@ -99,9 +98,8 @@ def broken(project, program, moment, tmp_path):
     project.engine.sampan("volume", "prune", "-f")
 
 
-@pytest.mark.parametrize(
-    ("moment", "program"), [(one, by) for one in MOMENTS for by in choose_by_turn([*PROGRAMS], one)]
-)
+@pytest.mark.parametrize("program", PROGRAMS)
+@pytest.mark.parametrize("moment", MOMENTS)
 def test_the_next_up_ends_what_was_begun(broken):
     """Begun by either program, ended by ours: one container, running, with its anonymous volume."""
     broken.run("up", "-d", "-t", "0")
@@ -114,7 +112,7 @@ def test_the_next_up_ends_what_was_begun(broken):
 
 
 @pytest.mark.parametrize("program", ["docker compose"])
-@pytest.mark.parametrize("moment", choose_by_turn([*MOMENTS], "down"))
+@pytest.mark.parametrize("moment", MOMENTS)
 def test_down_takes_all_that_is_left(broken):
     broken.run("down", "-t", "0")
     assert broken.list("containers/json") == broken.list("networks") == []

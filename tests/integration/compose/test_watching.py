@@ -5,7 +5,6 @@ import signal
 import pytest
 
 from integration.harness import eventually
-from turns import choose_by_turn
 
 BUILD = 'image: "", build: {context: ., dockerfile_inline: "FROM busybox\\nCOPY src /app\\n"}'
 ACTING = "target: /app, exec: {command: cp /app/a /b}"
@@ -34,7 +33,7 @@ def interrupt(process):
     return rest
 
 
-@pytest.mark.parametrize("prune", choose_by_turn([True, False], "prune"))
+@pytest.mark.parametrize("prune", [True, False])
 def test_rebuild_makes_image_and_container_new(project, watch, lines, prune):
     process, _ = watch("action: rebuild", "watch", f"--prune={str(prune).lower()}", keys=BUILD)
     before = project.ids()

@@ -16,7 +16,6 @@ from sampan.oci.digest import chain_ids, sha256_of
 from sampan.store.layout.load import ImageLoader
 from stores import open_storage
 from tarballs import make_tar
-from turns import choose_by_turn
 
 # loads one archive after the other until it is killed
 LOADER = """
@@ -67,7 +66,7 @@ def archives(tmp_path_factory):
     return folder
 
 
-DELAYS_MS = [*choose_by_turn([5, 20, 45], "early"), *choose_by_turn([80, 130, 200, 320], "late")]
+DELAYS_MS = [5, 20, 45, 80, 130, 200, 320]
 
 
 @pytest.mark.parametrize("delay_ms", DELAYS_MS)

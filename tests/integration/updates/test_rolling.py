@@ -9,7 +9,6 @@ import pytest
 
 from integration.reliability.outcome import eventually
 from integration.updates.rounds import Site, connect, fetch, kill_during_updates, update_under_load
-from turns import choose_by_turn
 
 DYING = """import os, runpy, sampan.compose.api
 sampan.compose.api.EngineApi.{} = lambda *_: os._exit(9)
@@ -33,7 +32,7 @@ def test_no_request_fails_during_good_and_broken_updates(make_site):
     assert eventually(lambda: site.ask()[1] == "3", 30)
 
 
-@pytest.mark.parametrize("seed", choose_by_turn([0, 1], "kill"))  # late in the update, and early
+@pytest.mark.parametrize("seed", [0, 1])  # late in the update, and early
 def test_a_killed_daemon_leaves_one_of_the_versions(make_site, seed):
     assert kill_during_updates(make_site(), 1, seed).faults == []
 

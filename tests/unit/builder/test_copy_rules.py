@@ -20,7 +20,6 @@ from sampan.builder.files.selection import SourceMissing, select, select_with_pa
 from sampan.builder.step_mounts import SourceNotThere, find_source
 from sampan.errors import InvalidArgument, SampanError
 from tarballs import bare, folder, member, packed, symlink
-from turns import count_examples
 
 
 @pytest.fixture
@@ -251,7 +250,7 @@ def test_a_bind_of_the_context_is_laid_out_as_it_is(tmp_path):
 
 
 def test_many_files(tmp_path):
-    count = count_examples(20_000)
+    count = 20_000
     headers = [bare(f"d{at % 100}/f{at}").tobuf(tarfile.USTAR_FORMAT) for at in range(count)]
     with read_context(io.BytesIO(b"".join(headers) + bytes(1024)), tmp_path) as tree:
         [one] = select(tree, "", keyword="COPY", from_context=True)
