@@ -78,10 +78,11 @@ class Segment:
         """Yield batches of whole lines without newlines; an unfinished last line stays unread."""
         rest = b""
         for block in self._read_blocks():
+            size_bytes = len(rest) + len(block)
             *whole, rest = (rest + block).split(b"\n")
             if whole:
                 if not self.compressed:
-                    self.offset += sum(map(len, whole)) + len(whole)
+                    self.offset += size_bytes - len(rest)
                 yield whole
 
     def _read_blocks(self) -> Iterator[bytes]:

@@ -6,7 +6,7 @@ comes back from there (`logs.journal`).
 """
 
 import asyncio
-from collections.abc import AsyncGenerator, AsyncIterator
+from collections.abc import AsyncGenerator, AsyncIterator, Iterator
 from contextlib import aclosing
 from pathlib import Path
 from typing import Any
@@ -21,6 +21,7 @@ from sampan.logs.journal import JournalReader
 from sampan.logs.jsonfile import JsonLogRecord
 from sampan.wire.stdcopy import HEADER, Stream
 
+_CHUNK_BYTES = 80 << 10  # at least; a stalled client keeps two of them alive
 STREAMS = {"stdout": Stream.STDOUT, "stderr": Stream.STDERR}
 
 
@@ -77,12 +78,10 @@ class LogReading(ContainerVerb):
         render = _Renderer(options, tty=container.config.Tty)
         if _is_in_journal(container) or (container.log_path and options.follow):
             async for batch in self._read_live(container, options):
-                chunk = render.batch(batch)
-                batch.clear()  # the generators hold it for as long as the client doesn't read
-                yield chunk
+                yield render.batch(batch)
         elif container.log_path:
             stored = reader.read(Path(container.log_path), **_select(options))
-            while chunk := await self.workers.run(lambda: render.batch(next(stored, []))):
+            while chunk := await self.workers.run(render.gather, stored):
                 yield chunk
 
     async def _read_live(
@@ -136,18 +135,28 @@ class _Renderer:
         self._tty = tty
         self._inside: dict[str, bool] = {}  # of a line, by stream
 
+    def gather(self, batches: Iterator[list[JsonLogRecord]]) -> bytes:
+        """Render batches until they are worth a trip to the event loop; return b"" at the end."""
+        chunk = b""
+        while len(chunk) < _CHUNK_BYTES and (batch := next(batches, None)):
+            chunk += self.batch(batch)
+        return chunk
+
     def batch(self, records: list[JsonLogRecord]) -> bytes:
-        """Render log records as bytes: raw for a terminal, else one frame each."""
+        """Render log records as bytes: raw for a terminal, else one frame each.
+
+        Empties `records`, which the generators would hold for as long as the client doesn't read.
+        """
         if self._options.details or self._options.timestamps:
             lines = [self._add_head(record) for record in records]
         else:
             lines = [record.line for record in records]
-        if self._tty:
-            return b"".join(lines)
-        parts: list[bytes] = []
-        for record, line in zip(records, lines, strict=True):
-            parts += (HEADER.pack(STREAMS[record.stream], len(line)), line)
-        return b"".join(parts)
+        if not self._tty:
+            pairs, lines = zip(records, lines, strict=True), []
+            for record, line in pairs:
+                lines += (HEADER.pack(STREAMS[record.stream], len(line)), line)
+        records.clear()
+        return b"".join(lines)
 
     def _add_head(self, record: JsonLogRecord) -> bytes:
         """Prefix a record with timestamp and details as asked, unless it continues a line."""
