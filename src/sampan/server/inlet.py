@@ -79,7 +79,8 @@ class SocketInlet(ThreadInlet):
 
     def _receive(self, *, may_wait: bool) -> bool:
         """Receive more behind an incomplete line, if any; return False if nothing has come."""
-        rest = self._data[self._at :]
+        rest = self._data = self._data[self._at :]  # all that a stalled client keeps alive
+        self._at = 0
         if rest.find(b"\n", 2) >= 0 or len(rest) > _LONGEST_LINE_BYTES:
             raise InvalidArgument("malformed chunked encoding")
         ready = self._connection.wait_in_thread(self._poll, None if may_wait else 0)
@@ -89,7 +90,7 @@ class SocketInlet(ThreadInlet):
             data = self._socket.recv(CHUNK_BYTES)
             if not data:
                 raise ConnectionResetError("client went away")
-            self._data, self._at = rest + data, 0
+            self._data += data
         return bool(ready)
 
     def interrupt(self) -> None:
