@@ -51,7 +51,10 @@ def test_a_container_comes_back_after_a_restart_with_layer_log_and_volume(engine
 
 def test_undo_brings_back_a_whole_project_and_nothing_older(engine, tmp_path):
     service = SLEEPER | {"volumes": ["db:/db"]}
-    compose = write_project(tmp_path, {"a": service, "b": service}, volumes={"db": {}})
+    # an automatic subnet could go to another test's engine while the network is in the trash
+    networks = {"default": {"ipam": {"config": [{"subnet": "10.221.0.0/24"}]}}}
+    services = {"a": service, "b": service}
+    compose = write_project(tmp_path, services, volumes={"db": {}}, networks=networks)
     make_volume(engine, "older")
     engine.docker("volume", "rm", "older")
     engine.sampan(*compose, "up", "-d")
