@@ -24,7 +24,9 @@ class SpecAdditions:
         """Change `spec` in place; `taken` has the destinations of the container's own mounts."""
         linux = spec["linux"]
         is_confined = "uidMappings" in linux or read_privileges().ids is not None
-        is_wanted = self.time_namespaces and not is_confined
+        # crun 1.21 can't make one after it has joined the processes of another container
+        joins_pids = any(one["type"] == "pid" and "path" in one for one in linux["namespaces"])
+        is_wanted = self.time_namespaces and not is_confined and not joins_pids
         if is_wanted and "time" in self._get_features(host).get("namespaces", ()):
             linux["namespaces"].append({"type": "time"})
         if not host.DeviceRequests:

@@ -159,3 +159,5 @@ def test_a_time_namespace_needs_a_runtime_that_lists_it(edit):
     assert time not in edit()["linux"]["namespaces"]
     assert time not in edit(features=features, time_namespaces=False)["linux"]["namespaces"]
     assert time not in edit(features=features, linux={"uidMappings": []})["linux"]["namespaces"]
+    joining = {"namespaces": [{"type": "pid", "path": "/proc/7/ns/pid"}]}
+    assert time not in edit(features=features, linux=joining)["linux"]["namespaces"]
