@@ -29,7 +29,8 @@ async def test_a_container_that_is_being_started_is_removed_by_force_only(world)
         await world.remover.remove(identifier)
     await starting
     restarting = asyncio.create_task(world.stopper.restart(identifier, 0))
-    await eventually(lambda: not world.state(identifier).pid)
+    while world.state(identifier).pid and not restarting.done():  # noqa: ASYNC110 - no event
+        await asyncio.sleep(0)  # the gap between two runs is too short for polling
     await world.remover.remove(identifier, force=True)
     await asyncio.gather(restarting, return_exceptions=True)
     assert world.registry.find(identifier) is None
