@@ -104,7 +104,7 @@ async def test_vlan_interface_is_made_and_removed_where_the_kernel_has_them(aren
     name = f"{parent}.7"
     try:
         await create(arena, "macvlan", parent=name)
-    except SampanError as error:
+    except SampanError as error:  # only where the kernel has no VLANs, so no pytest.raises
         assert error.message == f"failed to create {name} vlan link: operation not supported"  # noqa: PT017
         return
     await create(arena, "macvlan", OTHER, name="m", parent=name)

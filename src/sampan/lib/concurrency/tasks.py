@@ -78,7 +78,7 @@ class TaskGroup(asyncio.TaskGroup):
             raise
 
 
-class _Timeout(asyncio.Timeout):  # type: ignore[misc]
+class _Timeout(asyncio.Timeout):  # type: ignore[misc]  # asyncio marks it as final
     """A time limit that also works in a task that was cancelled and is cleaning up.
 
     Before Python 3.11.3 (Debian 12 has 3.11.2) asyncio's raises CancelledError there instead of
