@@ -23,8 +23,8 @@ from sampan.backup.session import BackupSession, select_backups, send
 from sampan.client.api import Client
 from sampan.client.transport import EngineAddress
 from sampan.errors import InvalidArgument, NotFound, SampanError, SystemFailed
+from sampan.lib.cron import parse_schedule
 from sampan.lib.go.goduration import parse_duration_ns
-from sampan.swarm.schedules import parse_schedule
 
 
 def merge_settings(stored: BackupSettings, given: Json) -> BackupSettings:

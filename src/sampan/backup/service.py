@@ -193,7 +193,7 @@ class BackupService:
 
     async def _plan(self, *, again: bool = False) -> None:
         """Compute the next due time if the schedule has changed, or `again`."""
-        from sampan.swarm.schedules import parse_schedule  # only engines with backups load it
+        from sampan.lib.cron import parse_schedule  # only engines with backups load it
 
         settings, state = await self._read_settings(), self._state
         is_on = settings.repository and settings.schedule != "off"

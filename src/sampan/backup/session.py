@@ -4,18 +4,17 @@ import sys
 from pathlib import Path
 
 import msgspec
+from msgspec import Struct
 
 from sampan.backup.model import BackupIndex, BackupSettings, Json
 from sampan.backup.restic import Restic
 from sampan.client.api import Client
 from sampan.errors import NotFound
-from sampan.lib.dataclass import dataclass
 
 INDEX = "index.json"
 
 
-@dataclass(frozen=True, slots=True)
-class BackupSession:
+class BackupSession(Struct, frozen=True):
     """`problems` gathers the failures that don't stop the job, but make it fail in the end."""
 
     client: Client

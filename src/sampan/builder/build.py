@@ -32,15 +32,13 @@ from sampan.builder.stage_builds import StageBuilds
 from sampan.builder.step_mounts import StepMounts
 from sampan.builder.workspace import Workspaces
 from sampan.lib.concurrency.cleanup import run_shielded
-from sampan.lib.dataclass import dataclass
 from sampan.oci.platform import host_platform
 from sampan.store.storage import StoreUser
 
 INLINE_ARGUMENT = "BUILDKIT_INLINE_CACHE"
 
 
-@dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class Builder(StoreUser):
+class Builder(StoreUser, kw_only=True):
     """Builds images from Dockerfiles, with one client's base images and view of the cache."""
 
     cache: StepCache

@@ -7,18 +7,18 @@ built, so equal contexts on equal bases give equal digests.
 
 from collections.abc import Callable, Mapping
 
+from msgspec import Struct, field
+
 from sampan.builder.dockerfile.stages import Dockerfile
 from sampan.builder.named_contexts import Named
 from sampan.builder.secrets import ClientSecrets
 from sampan.errors import InvalidArgument
-from sampan.lib.dataclass import dataclass, field
 from sampan.oci.platform import Platform
 from sampan.store.snapshots import SnapshotKey
 from sampan.wire.containers import HostSettings
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class BuildSpec:
+class BuildSpec(Struct, frozen=True, kw_only=True):
     """`host` has limits, network mode, extra hosts and shm size of RUN steps; `lent` what the
     client lends to them; `entitlements` ("network.host") what they may ask for.
 

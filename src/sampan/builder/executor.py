@@ -10,15 +10,15 @@ from contextlib import AbstractAsyncContextManager
 from pathlib import Path
 from typing import Protocol
 
-from sampan.lib.dataclass import dataclass
+from msgspec import Struct
+
 from sampan.wire.containers import HostSettings, Ulimit
 
 OnOutput = Callable[[bytes, bool], Awaitable[None]]  # data, is it standard error?
 Talk = Callable[[asyncio.StreamReader, asyncio.StreamWriter], Awaitable[None]]
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class StepMount:
+class StepMount(Struct, frozen=True, kw_only=True):
     """A bind of `source`, or a tmpfs when there is none. `source` is a path of ours that no step
     can change; `target` is absolute in the step's root, and the mount point is there.
     `guarded` adds nosuid, nodev and noexec. `shifted`: its owners are those of the user namespace
@@ -32,8 +32,7 @@ class StepMount:
     size_bytes: int = 0
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class OwnSettings:
+class OwnSettings(Struct, frozen=True, kw_only=True):
     """One step's additions to the build's settings. `extra_hosts` are "name:address"."""
 
     extra_hosts: tuple[str, ...] = ()
@@ -43,8 +42,7 @@ class OwnSettings:
     privileged: bool = False
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class ExecStep:
+class ExecStep(Struct, frozen=True, kw_only=True):
     """One program: `id` names its container, `env` is whole, `user` is as USER has it.
 
     `network` is "none" or "host" for a step that is not in the build's network. `hostname` may be

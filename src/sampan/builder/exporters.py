@@ -9,9 +9,9 @@ step itself as its Cmd.
 from collections.abc import Sequence
 
 import msgspec
+from msgspec import Struct
 
 from sampan.builder.results import ImageState
-from sampan.lib.dataclass import dataclass
 from sampan.lib.go import gotime
 from sampan.oci.descriptor import Descriptor
 from sampan.oci.digest import ChainId, Digest, chain_ids
@@ -20,8 +20,7 @@ from sampan.oci.platform import Platform
 from sampan.store.images import ImageStore
 
 
-@dataclass(frozen=True, slots=True)
-class NewLayer:
+class NewLayer(Struct, frozen=True):
     """An unpacked, committed layer and its blob."""
 
     diff_id: Digest
@@ -29,8 +28,7 @@ class NewLayer:
     size_bytes: int
 
 
-@dataclass(frozen=True, slots=True)
-class OwnedLayer:
+class OwnedLayer(Struct, frozen=True):
     """A layer of an image, to be used in another; `told` is its history entry."""
 
     diff_id: Digest
@@ -38,8 +36,7 @@ class OwnedLayer:
     told: History
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class StepRecord:
+class StepRecord(Struct, frozen=True, kw_only=True):
     """The description of a step for its image: `command` becomes the history entry. `epoch_ns`
     replaces the time of day.
     """

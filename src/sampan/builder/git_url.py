@@ -12,8 +12,9 @@ repository only when its path ends in `.git`.
 import re
 from urllib.parse import parse_qsl, urlsplit
 
+from msgspec import Struct
+
 from sampan.errors import InvalidArgument
-from sampan.lib.dataclass import dataclass
 from sampan.lib.go.gobool import BOOLEANS
 from sampan.lib.web.url_secrets import hide_credentials
 
@@ -31,8 +32,7 @@ class BadGitSource(InvalidArgument):
         super().__init__(f"invalid git repository {hide_credentials(url)}: {reason}")
 
 
-@dataclass(frozen=True, slots=True)
-class GitUrl:
+class GitUrl(Struct, frozen=True):
     """`checksum` is the commit, or its beginning, that `ref` must be.
 
     With `by_commit` it's fetched by its number, and `ref` is only its name. `keep_git_dir` None

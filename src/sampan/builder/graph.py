@@ -11,10 +11,11 @@ result. The first input of a vertex is the state that it continues; the others a
 from collections.abc import Sequence
 from typing import Protocol, runtime_checkable
 
+from msgspec import Struct
+
 from sampan.builder.cache.keys import CacheKey
 from sampan.builder.progress import Emit, StepStarted
 from sampan.builder.results import VertexResult
-from sampan.lib.dataclass import dataclass
 from sampan.store.image_records import LocalLayer
 
 
@@ -54,8 +55,7 @@ class LayerOp(Operation, Protocol):
         ...
 
 
-@dataclass(frozen=True, slots=True, eq=False)
-class Vertex:
+class Vertex(Struct, frozen=True, eq=False):
     """An operation with its inputs, compared by identity. Without `use_cache` it always runs."""
 
     op: Operation

@@ -6,25 +6,23 @@ either case, or as the image name that it is (`alpine` is `docker.io/library/alp
 
 from collections.abc import Mapping
 
+from msgspec import Struct
+
 from sampan.builder.ops.source import BuildContext
 from sampan.builder.results import ImageState
 from sampan.errors import InvalidArgument
-from sampan.lib.dataclass import dataclass
 from sampan.oci.reference import parse_reference
 
 
-@dataclass(frozen=True, slots=True)
-class ContextImage:
+class ContextImage(Struct, frozen=True):
     reference: str
 
 
-@dataclass(frozen=True, slots=True)
-class NamedFiles:
+class NamedFiles(Struct, frozen=True):
     context: BuildContext
 
 
-@dataclass(frozen=True, slots=True)
-class NamedState:
+class NamedState(Struct, frozen=True):
     """The result of another build."""
 
     state: ImageState

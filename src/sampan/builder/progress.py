@@ -14,12 +14,12 @@ import enum
 from collections.abc import Mapping
 from typing import Any, Protocol
 
+from msgspec import Struct
+
 from sampan.builder.dockerfile.source import SourceRange
-from sampan.lib.dataclass import dataclass
 
 
-@dataclass(frozen=True, slots=True)
-class StepStarted:
+class StepStarted(Struct, frozen=True):
     """`text` is the instruction as written; `place` is its number in its stage, "" for steps that
     only change the configuration. `digest` is the client's own name of the step.
     """
@@ -32,8 +32,7 @@ class StepStarted:
     digest: str = ""
 
 
-@dataclass(frozen=True, slots=True)
-class CacheUsed:
+class CacheUsed(Struct, frozen=True):
     pass
 
 
@@ -55,8 +54,7 @@ class Changed(enum.Enum):
     SETTING = "setting changed"
 
 
-@dataclass(frozen=True, slots=True)
-class Reason:
+class Reason(Struct, frozen=True):
     """`name` is the file, the variable, the image or the setting; `before` and `after` are its
     values where they are short and no secret could be in them, else empty."""
 
@@ -66,72 +64,62 @@ class Reason:
     after: str = ""
 
 
-@dataclass(frozen=True, slots=True)
-class CacheMissed:
+class CacheMissed(Struct, frozen=True):
     """The step is done anew; `reasons` is not empty, most telling first."""
 
     reasons: tuple[Reason, ...]
 
 
-@dataclass(frozen=True, slots=True)
-class StepFailed:
+class StepFailed(Struct, frozen=True):
     """`message` says why the step came to nothing; `cancelled`: something else had failed."""
 
     message: str
     cancelled: bool = False
 
 
-@dataclass(frozen=True, slots=True)
-class Running:
+class Running(Struct, frozen=True):
     """A program (or what the classic builder runs a container for) begins; `id` is 64 digits."""
 
     id: str
 
 
-@dataclass(frozen=True, slots=True)
-class ProgramOutput:
+class ProgramOutput(Struct, frozen=True):
     """Bytes as the program wrote them."""
 
     data: bytes
     is_stderr: bool = False
 
 
-@dataclass(frozen=True, slots=True)
-class RunEnded:
+class RunEnded(Struct, frozen=True):
     """The container of `Running` is gone."""
 
     id: str
 
 
-@dataclass(frozen=True, slots=True)
-class StepResult:
+class StepResult(Struct, frozen=True):
     """The image that the step made; empty for FROM scratch."""
 
     image_id: str
 
 
-@dataclass(frozen=True, slots=True)
-class Triggers:
+class Triggers(Struct, frozen=True):
     """The base has this many ONBUILD triggers, which run now."""
 
     count: int
 
 
-@dataclass(frozen=True, slots=True)
-class StageFinished:
+class StageFinished(Struct, frozen=True):
     image_id: str
 
 
-@dataclass(frozen=True, slots=True)
-class UserNotice:
+class UserNotice(Struct, frozen=True):
     """A line for the user."""
 
     text: str
     is_warning: bool = False
 
 
-@dataclass(frozen=True, slots=True)
-class LintFound:
+class LintFound(Struct, frozen=True):
     """Something doubtful in the Dockerfile, by the rule's name; `detail` is what the rule asks."""
 
     rule: str
@@ -140,8 +128,7 @@ class LintFound:
     where: SourceRange
 
 
-@dataclass(frozen=True, slots=True)
-class Pulling:
+class Pulling(Struct, frozen=True):
     """A progress object of the registry side, passed through."""
 
     message: Mapping[str, Any]

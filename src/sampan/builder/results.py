@@ -2,8 +2,9 @@
 
 from typing import Protocol
 
+from msgspec import Struct
+
 from sampan.builder.files.trees import FileTree
-from sampan.lib.dataclass import dataclass
 from sampan.oci.descriptor import Descriptor
 from sampan.oci.digest import ChainId
 from sampan.oci.image_config import ImageSpec
@@ -18,8 +19,7 @@ class VertexResult(Protocol):
         """Return the id that stands for this result in cache keys."""
 
 
-@dataclass(frozen=True, slots=True)
-class ImageState:
+class ImageState(Struct, frozen=True):
     """An image in the store; without one, the empty state of FROM scratch."""
 
     image: Image | None = None
@@ -42,8 +42,7 @@ class ImageState:
         return self.image.chain_id if self.image is not None else None
 
 
-@dataclass(frozen=True, slots=True)
-class LeftState(ImageState):
+class LeftState(ImageState, frozen=True):
     """The files that a failed step left over `image`; they are only looked into."""
 
     left: ChainId | None = None
@@ -54,8 +53,7 @@ class LeftState(ImageState):
         return self.left
 
 
-@dataclass(frozen=True, slots=True)
-class SourceFiles:
+class SourceFiles(Struct, frozen=True):
     """The build context, or here-documents of one instruction."""
 
     tree: FileTree

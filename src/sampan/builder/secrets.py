@@ -7,7 +7,7 @@ asked for when a step that mounts it runs: it is in no key, layer, history or lo
 from pathlib import Path
 from typing import Protocol
 
-from sampan.lib.dataclass import dataclass, field
+from msgspec import Struct, field
 
 
 class BuildSecrets(Protocol):
@@ -34,8 +34,7 @@ class NoSshAgents:
         return None
 
 
-@dataclass(frozen=True, slots=True)
-class ClientSecrets:
+class ClientSecrets(Struct, frozen=True):
     """The secrets and agents that the client lends to one build."""
 
     secrets: BuildSecrets = field(default_factory=NoSecrets)

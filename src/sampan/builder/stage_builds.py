@@ -14,6 +14,9 @@ import asyncio
 import re
 from collections.abc import Callable, Sequence
 
+from msgspec import Struct
+from msgspec.structs import replace
+
 from sampan.builder import progress
 from sampan.builder.build_spec import BuildSpec
 from sampan.builder.cache.keys import StepPlace
@@ -40,22 +43,19 @@ from sampan.builder.solver import STEPS_IN_A_ROW, Solver
 from sampan.builder.stage_sources import StageEnd, StageSources
 from sampan.errors import InvalidArgument, SampanError
 from sampan.lib.concurrency.tasks import TaskGroup
-from sampan.lib.dataclass import dataclass, replace
 from sampan.oci.platform import host_platform
 
 _OWN_SYNTAX = re.compile(r"(?:docker\.io/)?docker/dockerfile(?:-upstream)?(?:[:@]|$)")
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class BuiltStage:
+class BuiltStage(Struct, frozen=True, kw_only=True):
     """The target's image, and the `base` that its FROM names."""
 
     state: ImageState
     base: ImageState
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class _Shared:
+class _Shared(Struct, frozen=True, kw_only=True):
     """The common state of a build's stages. `begin` solves an input early, `need` builds an
     unplanned stage; `scopes` are those of the stages that have begun, by index.
     """

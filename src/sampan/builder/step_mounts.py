@@ -24,6 +24,9 @@ from collections.abc import AsyncIterator, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path
 
+from msgspec import Struct, field
+from msgspec.structs import replace
+
 from sampan.builder.cache.mounts import CacheMounts, CacheWish
 from sampan.builder.dockerfile.run_mounts import MountKind, RunMount
 from sampan.builder.executor import StepMount
@@ -34,7 +37,6 @@ from sampan.builder.secrets import ClientSecrets
 from sampan.builder.workspace import Workspace, Workspaces
 from sampan.errors import InvalidArgument, NotFound
 from sampan.lib.concurrency.cleanup import run_shielded
-from sampan.lib.dataclass import dataclass, field, replace
 from sampan.lib.tar.reader import TarKind
 from sampan.linux import mounts
 from sampan.linux.beneath import open_beneath
@@ -59,8 +61,7 @@ class SourceNotThere(InvalidArgument):
         )
 
 
-@dataclass(frozen=True, slots=True)
-class PlannedMount:
+class PlannedMount(Struct, frozen=True):
     """`mount.target` is absolute; `source` is the number of the vertex input it reads, 0 for none.
     With an `output`, the mount's content after the step is the result of that number.
     """
@@ -70,8 +71,7 @@ class PlannedMount:
     output: int | None = None
 
 
-@dataclass(slots=True)
-class ReadyMounts:
+class ReadyMounts(Struct):
     mounts: list[StepMount] = field(default_factory=list)
     env: dict[str, str] = field(default_factory=dict)
     kept: dict[int, Workspace] = field(default_factory=dict)  # results, by their outputs

@@ -24,14 +24,17 @@ from contextlib import (
 from functools import partial
 from pathlib import Path
 
+from msgspec import field
+from msgspec.structs import replace
+
 from sampan.builder.exporters import NewLayer, extend_chain
 from sampan.builder.files.directory import DirectoryTree
 from sampan.builder.files.new_folders import NewFolders
 from sampan.builder.files.trees import FileTree
 from sampan.builder.results import ImageState, SourceFiles, VertexResult, require_state
 from sampan.lib.concurrency.cleanup import run_shielded
-from sampan.lib.dataclass import dataclass, field, replace
 from sampan.lib.ids import random_id
+from sampan.lib.structs import Collaborator
 from sampan.linux import mounts
 from sampan.linux.beneath import open_target_beneath, resolve_beneath
 from sampan.linux.file_owner import act_as
@@ -50,8 +53,7 @@ def make_snapshot_key() -> SnapshotKey:
     return SnapshotKey(f"build-{random_id()}")
 
 
-@dataclass(slots=True, eq=False, repr=False)
-class Workspace:
+class Workspace(Collaborator):
     """One mounted snapshot. Methods without `async` block."""
 
     owner: "Workspaces"
@@ -202,8 +204,7 @@ def _open_folder(root: Path, path: str) -> int:
     return current
 
 
-@dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class Workspaces(StoreUser):
+class Workspaces(StoreUser, kw_only=True):
     """Makes the workspaces of one build, below `scratch`.
 
     No file of a layer is younger than `epoch_ns`. `keep` takes over the snapshots of failed

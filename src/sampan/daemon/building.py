@@ -3,6 +3,8 @@
 import os
 from collections.abc import Mapping
 
+from msgspec import Struct
+
 from sampan.builder.cache.mounts import CacheMounts
 from sampan.builder.cache.records import BuildCache
 from sampan.builder.files.context_copies import ContextCopies
@@ -31,7 +33,6 @@ from sampan.engine.builds.executor import BuildExecutor
 from sampan.engine.builds.network import make_finder
 from sampan.engine.builds.prune_wish import PruneWish
 from sampan.engine.images.events import ImageEvents
-from sampan.lib.dataclass import dataclass
 from sampan.registry.client import Registries
 from sampan.rpc.connection import Handler
 from sampan.server.grpc.records import RecordServices
@@ -43,8 +44,7 @@ from sampan.server.routes import EngineRoute
 _SLOT_S = 30.0  # a program that runs longer no longer counts against the default bound
 
 
-@dataclass(frozen=True, slots=True)
-class Building:
+class Building(Struct, frozen=True):
     """The builder's routes, and its cache for `system df`."""
 
     cache: BuildCacheUse

@@ -3,8 +3,9 @@
 import logging
 from collections.abc import Callable
 
+from msgspec import Struct
+
 from sampan.daemon.configuration.config import DaemonConfig
-from sampan.lib.dataclass import dataclass
 from sampan.lib.log import fields
 from sampan.linux import scopes
 from sampan.linux.cgroups import CgroupLayout
@@ -16,8 +17,7 @@ log = logging.getLogger(__name__)
 SYSTEMD, CGROUPFS = "systemd", "cgroupfs"
 
 
-@dataclass(frozen=True, slots=True)
-class CgroupDriver:
+class CgroupDriver(Struct, frozen=True):
     """A cgroup driver. `warning`, for /info, says why it isn't the configured one."""
 
     name: str

@@ -5,6 +5,8 @@ from functools import cached_property
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from msgspec import Struct
+
 from sampan.daemon.configuration.config import DaemonConfig
 from sampan.daemon.core import Core
 from sampan.daemon.listeners import find_own_socket
@@ -47,7 +49,6 @@ from sampan.engine.containers.views.listing import Lister
 from sampan.engine.containers.views.stats import Stats
 from sampan.engine.containers.views.top import Top
 from sampan.errors import InvalidArgument
-from sampan.lib.dataclass import dataclass
 from sampan.lib.ids import ContainerId
 from sampan.lib.textfile import decode_text
 from sampan.logs.journal import JournalReader
@@ -67,8 +68,7 @@ if TYPE_CHECKING:
     from sampan.engine.replacement.replacer import Replacer
 
 
-@dataclass(frozen=True, slots=True)
-class ContainerVerbs:
+class ContainerVerbs(Struct, frozen=True):
     """The verbs with which the swarm runs its tasks' containers."""
 
     creator: Creator

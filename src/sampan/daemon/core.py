@@ -2,6 +2,8 @@
 
 from collections.abc import Sequence
 
+from msgspec import Struct
+
 from sampan.daemon.configuration.config import DaemonConfig
 from sampan.daemon.instance import Instance
 from sampan.engine.containers.live import Background, LiveContainers
@@ -14,7 +16,6 @@ from sampan.engine.info import Tally
 from sampan.engine.trash.rules import parse_limits
 from sampan.engine.trash.store import Trash
 from sampan.lib.concurrency.workers import Workers
-from sampan.lib.dataclass import dataclass
 from sampan.oci.digest import Digest
 from sampan.store.gc import GarbageCollector
 from sampan.store.images import ImageStore
@@ -47,8 +48,7 @@ class ContainerImageUsers:
         ]
 
 
-@dataclass(frozen=True, slots=True)
-class Core:
+class Core(Struct, frozen=True):
     config: DaemonConfig
     instance: Instance
     storage: Storage

@@ -13,15 +13,15 @@ A data root that holds Docker's data is left alone: ours is then the folder `sam
 import hashlib
 from pathlib import Path
 
+from msgspec import Struct
+
 from sampan.daemon.configuration.config import DEFAULT_DATA_ROOT, DaemonConfig
-from sampan.lib.dataclass import dataclass
 
 DATABASE = "sampan.db"
 HASH_DIGITS = 6  # a link name has 15 bytes; 16 million instances are enough
 
 
-@dataclass(frozen=True, slots=True)
-class Instance:
+class Instance(Struct, frozen=True):
     """One daemon's paths and kernel names. `bridge` is "" without a default bridge network."""
 
     data_root: Path

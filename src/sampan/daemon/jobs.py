@@ -36,7 +36,7 @@ async def _load(core: Core, verbs: ContainerVerbs) -> "JobService":
     from sampan.engine.jobs.service import JobService
     from sampan.engine.jobs.store import JobStore
     from sampan.lib.concurrency.clock import SystemClock
-    from sampan.swarm.schedules import parse_schedule
+    from sampan.lib.cron import parse_schedule
 
     means = JobMeans(
         **core.shared,

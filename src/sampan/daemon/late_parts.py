@@ -6,6 +6,8 @@ containers are served; requests for these routes wait until then (server/app.py)
 
 import os
 
+from msgspec import Struct
+
 from sampan.backup.service import BackupService
 from sampan.daemon.building import Building, make_builds
 from sampan.daemon.configuration.config import DaemonConfig
@@ -27,7 +29,6 @@ from sampan.engine.replacement.history import KIND as HISTORY
 from sampan.engine.replacement.history import ProjectHistories
 from sampan.engine.trash.undo import TrashVerbs
 from sampan.engine.volume_copies import VolumeCopier
-from sampan.lib.dataclass import dataclass
 from sampan.registry.client import Registries
 from sampan.registry.login import RegistryLogins
 from sampan.server.routers.container_files import ContainerFilesRouter
@@ -44,8 +45,7 @@ from sampan.server.routers.volumes import make_copy_routes, make_volume_routes
 from sampan.server.routes import EngineRoute, refresh_before
 
 
-@dataclass(frozen=True, slots=True)
-class LateEngineParts:
+class LateEngineParts(Struct, frozen=True):
     """The parts of the engine that are made after it has begun to answer."""
 
     images: ImageWiring

@@ -14,8 +14,9 @@ import stat
 from contextlib import suppress
 from pathlib import Path
 
+from msgspec import Struct
+
 from sampan.errors import Conflict, InvalidArgument, SystemFailed, Unavailable
-from sampan.lib.dataclass import dataclass
 from sampan.lib.log import fields
 from sampan.linux.privileges import read_privileges
 
@@ -29,8 +30,7 @@ TLS_PORT = 2376
 SYSTEMD_FIRST = 3  # sd_listen_fds(3)
 
 
-@dataclass(frozen=True, slots=True)
-class Listeners:
+class Listeners(Struct, frozen=True):
     """Bound sockets, and the files of the unix sockets that we created."""
 
     sockets: tuple[socket.socket, ...]

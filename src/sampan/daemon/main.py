@@ -24,6 +24,8 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from msgspec import Struct
+
 from sampan.daemon import tls
 from sampan.daemon.background import detach
 from sampan.daemon.claims import Pidfile, RootLock
@@ -35,7 +37,6 @@ from sampan.daemon.listeners import PLAIN_PORT, TLS_PORT, Listeners, open_listen
 from sampan.errors import Internal, SampanError, Unsupported
 from sampan.lib import log as logs
 from sampan.lib.concurrency.tasks import handle_signal, tasks_beside
-from sampan.lib.dataclass import dataclass
 from sampan.lib.log import fields
 from sampan.lib.systemd import notify
 from sampan.lib.tls import skip_roots
@@ -177,8 +178,7 @@ def _set_proxies(config: DaemonConfig) -> None:
             os.environ[name] = os.environ[name.upper()] = value
 
 
-@dataclass(frozen=True, slots=True)
-class _ApiSockets:
+class _ApiSockets(Struct, frozen=True):
     """The API's listening sockets; `tls` is for the TCP ones."""
 
     listeners: Listeners

@@ -8,6 +8,8 @@ import logging
 import time
 from contextlib import AsyncExitStack
 
+from msgspec import Struct
+
 from sampan.daemon.configuration.config import DaemonConfig
 from sampan.daemon.core import Core
 from sampan.daemon.instance import Instance
@@ -15,7 +17,6 @@ from sampan.daemon.userns import start_remapping
 from sampan.engine.containers.spec.user_namespace import Remapping
 from sampan.engine.volumes import Volumes
 from sampan.lib import needs
-from sampan.lib.dataclass import dataclass
 from sampan.lib.log import fields
 from sampan.linux.cgroups import CgroupLayout, mount_missing
 from sampan.linux.privileges import read_privileges
@@ -33,8 +34,7 @@ log = logging.getLogger(__name__)
 MONITORS_END_S = 2
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Mechanisms:
+class Mechanisms(Struct, frozen=True, kw_only=True):
     tasks: TaskService
     layout: CgroupLayout
     facts: HostLimits

@@ -13,6 +13,8 @@ from pathlib import Path
 from types import TracebackType
 from typing import TYPE_CHECKING, Self
 
+from msgspec.structs import replace
+
 from sampan.daemon import tls
 from sampan.daemon.cgroup_driver import SYSTEMD, choose_driver
 from sampan.daemon.claims import ensure_engine_id
@@ -34,7 +36,6 @@ from sampan.engine.info import EngineFacts, SystemInfo, backing_filesystem, read
 from sampan.engine.volumes import Volumes
 from sampan.lib import provenance
 from sampan.lib.concurrency.workers import Workers
-from sampan.lib.dataclass import replace
 from sampan.lib.log import fields
 from sampan.linux.heap import give_back_memory
 from sampan.logs import drivers as log_drivers

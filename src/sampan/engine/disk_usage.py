@@ -14,6 +14,7 @@ from collections.abc import Iterable
 from contextlib import suppress
 
 import msgspec
+from msgspec import field
 
 from sampan.engine.builds.cache_use import BuildCacheUse
 from sampan.engine.containers.views.listing import Lister
@@ -22,8 +23,8 @@ from sampan.engine.images.listing import ImageListing
 from sampan.engine.volumes import Volumes
 from sampan.errors import NotFound
 from sampan.lib.concurrency.workers import Workers
-from sampan.lib.dataclass import dataclass, field
 from sampan.lib.go import gotime
+from sampan.lib.structs import Collaborator
 from sampan.oci.digest import Digest
 from sampan.store.content import ContentStore
 from sampan.store.disk import measure_allocated
@@ -37,8 +38,7 @@ from sampan.wire.system import BuildCacheRecord, DiskUsage
 Parts = dict[tuple[str, str], int]  # (layer or blob, its name): bytes
 
 
-@dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class DiskUsages:
+class DiskUsages(Collaborator, kw_only=True):
     containers: Lister
     listing: ImageListing
     volumes: Volumes
@@ -47,7 +47,7 @@ class DiskUsages:
     content: ContentStore
     snapshots: Snapshotter
     workers: Workers
-    _layers: dict[str, int] = field(default_factory=dict, init=False)
+    _layers: dict[str, int] = field(default_factory=dict)
 
     async def usage(self, kinds: frozenset[str]) -> DiskUsage:
         """Measure the requested kinds of objects; the lists of other kinds stay None."""

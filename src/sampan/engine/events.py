@@ -8,15 +8,15 @@ from collections import deque
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 
+from msgspec import Struct, field
+
 from sampan.lib.concurrency.broadcast import Broadcaster, Subscription
-from sampan.lib.dataclass import dataclass, field
 from sampan.lib.go import gotime
 
 KEPT = 1024  # dockerd keeps 256; clients ask with `since` for at least those
 
 
-@dataclass(frozen=True, slots=True)
-class EngineEvent:
+class EngineEvent(Struct, frozen=True):
     """`type` container|image|volume|network|daemon|builder; `attributes` as the API names them."""
 
     type: str

@@ -12,9 +12,10 @@ from pathlib import Path
 from typing import Any
 
 import msgspec
+from msgspec import Struct, field
 
-from sampan.lib.dataclass import dataclass, field
 from sampan.lib.go import gotime
+from sampan.lib.structs import Collaborator
 from sampan.lib.web.proxies import read_proxies
 from sampan.lib.web.url_secrets import hide_in_address
 from sampan.linux.privileges import read_privileges
@@ -48,8 +49,7 @@ _LIMITS = {  # fields of Info, and the fields of Resources that they stand for
 }
 
 
-@dataclass(frozen=True, slots=True)
-class MachineInfo:
+class MachineInfo(Struct, frozen=True):
     """The machine, as /proc and os-release describe it."""
 
     kernel: str
@@ -60,8 +60,7 @@ class MachineInfo:
     memory_bytes: int
 
 
-@dataclass(frozen=True, slots=True)
-class Tally:
+class Tally(Struct, frozen=True):
     """The numbers of containers and images."""
 
     running: int = 0
@@ -70,8 +69,7 @@ class Tally:
     images: int = 0
 
 
-@dataclass(frozen=True, slots=True)
-class EngineFacts:
+class EngineFacts(Struct, frozen=True):
     """The instance: what its configuration and its mechanisms came to.
 
     `component_versions`: programs beside the engine (`crun` -> "1.8.1"), for /version, as are the
@@ -140,8 +138,7 @@ def backing_filesystem(mountinfo: str, path: Path) -> str:
     return "extfs" if found in {"ext2", "ext3", "ext4"} else found
 
 
-@dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class SystemInfo:
+class SystemInfo(Collaborator, kw_only=True):
     """Answers /info and /version. `tally` and `listeners` are cheap and may be called often."""
 
     facts: EngineFacts

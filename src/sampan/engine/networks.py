@@ -9,6 +9,7 @@ from contextlib import AbstractAsyncContextManager, nullcontext
 from ipaddress import ip_network
 
 import msgspec
+from msgspec.structs import replace
 
 from sampan.engine.containers.create.names import check_length
 from sampan.engine.containers.registry import ContainerRegistry
@@ -16,8 +17,8 @@ from sampan.engine.events import EventLog
 from sampan.engine.trash.rules import NETWORK
 from sampan.engine.trash.store import Trash, plan_entry
 from sampan.errors import Denied, InvalidArgument, NotFound
-from sampan.lib.dataclass import dataclass, fields, replace
 from sampan.lib.go import gotime
+from sampan.lib.structs import Collaborator
 from sampan.network.model import (
     BRIDGE,
     OPTION_ENABLE_IPV4,
@@ -50,8 +51,7 @@ PRUNE_FILTERS = ("label", "label!", "until")
 PRUNED_AT_ONCE = 32  # containers that start meanwhile wait for so many
 
 
-@dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class LocalNetworks:
+class LocalNetworks(Collaborator, kw_only=True):
     """The use cases of `docker network`, without connect and disconnect."""
 
     service: NodeNetworking
@@ -115,7 +115,7 @@ class LocalNetworks:
 
     async def recreate(self, was: LocalNetwork, name: str) -> Sequence[str]:
         """Make a removed network again, with new subnets if its own are taken; return warnings."""
-        spec = NetworkSpec(**{one.name: getattr(was, one.name) for one in fields(NetworkSpec)})
+        spec = NetworkSpec(**{name: getattr(was, name) for name in NetworkSpec.__struct_fields__})
         if was.config_from:
             spec = NetworkSpec(
                 name, was.driver, was.internal, was.attachable, config_from=was.config_from

@@ -8,12 +8,11 @@ from sampan.engine.networks import LocalNetworks
 from sampan.engine.trash.store import Trash
 from sampan.engine.volumes import Volumes
 from sampan.lib.concurrency.workers import Workers
-from sampan.lib.dataclass import dataclass
+from sampan.lib.structs import Collaborator
 from sampan.wire.filters import Filters
 
 
-@dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class PrunePreview:
+class PrunePreview(Collaborator, kw_only=True):
     containers: Remover
     networks: LocalNetworks
     volumes: Volumes

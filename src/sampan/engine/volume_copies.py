@@ -14,6 +14,8 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
+from msgspec import field
+
 from sampan.engine.containers.record import Container
 from sampan.engine.containers.run.pause import Pauser
 from sampan.engine.containers.verb import ContainerVerb
@@ -23,7 +25,6 @@ from sampan.errors import Cancelled, Conflict, NotFound, Unsupported
 from sampan.lib.concurrency.cleanup import run_shielded
 from sampan.lib.concurrency.thread_streams import stream_from_thread, stream_to_thread
 from sampan.lib.concurrency.workers import finish
-from sampan.lib.dataclass import dataclass, field
 from sampan.lib.go import gotime
 from sampan.lib.units import human_size
 from sampan.store.disk import measure_allocated, measure_files
@@ -70,13 +71,12 @@ async def report(
         await finish(asyncio.gather(task, return_exceptions=True))
 
 
-@dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class VolumeCopier(ContainerVerb):
+class VolumeCopier(ContainerVerb, kw_only=True):
     volumes: Volumes
     pauser: Pauser
     paused: Documents
     sweeper: TrashSweeper
-    _busy: set[str] = field(default_factory=set, init=False)
+    _busy: set[str] = field(default_factory=set)
 
     async def resume_paused(self) -> None:
         """Unpause the containers that an earlier daemon paused for a copy. At start."""

@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Protocol, Unpack
 
 import msgspec
+from msgspec import field
 
 from sampan.engine.events import EventLog
 from sampan.engine.trash.rules import VOLUME
@@ -21,9 +22,9 @@ from sampan.engine.trash.store import Trash, plan_entry
 from sampan.errors import Conflict
 from sampan.lib.concurrency.locks import KeyedLocks
 from sampan.lib.concurrency.workers import Workers
-from sampan.lib.dataclass import dataclass, field
 from sampan.lib.go import gotime
 from sampan.lib.ids import random_id
+from sampan.lib.structs import Collaborator
 from sampan.volumes.drivers import DRIVERS
 from sampan.volumes.model import LocalVolume, NoSuchVolume, check_name
 from sampan.volumes.store import VolumeSettings, VolumeStore
@@ -46,8 +47,7 @@ class VolumeUsers(Protocol):
         """Map each volume's name to the containers that mount it, running or not."""
 
 
-@dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class Volumes:
+class Volumes(Collaborator, kw_only=True):
     """The use cases of `docker volume`."""
 
     store: VolumeStore
@@ -55,8 +55,8 @@ class Volumes:
     events: EventLog
     workers: Workers
     trash: Trash | None = None
-    _held: Counter[str] = field(default_factory=Counter, init=False)
-    _locks: KeyedLocks = field(default_factory=KeyedLocks, init=False)
+    _held: Counter[str] = field(default_factory=Counter)
+    _locks: KeyedLocks = field(default_factory=KeyedLocks)
 
     @contextmanager
     def held(self, name: str) -> Iterator[None]:

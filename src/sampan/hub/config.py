@@ -13,13 +13,14 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import urlsplit
 
+from msgspec import Struct
+
 from sampan.errors import InvalidArgument, NotFound
 from sampan.hub.accounts.quota_settings import DefaultQuotas
 from sampan.hub.accounts.signup import CLOSED, OPEN, SIGN_UP
 from sampan.hub.company.settings import FILE, LoginSettings, load_logins
 from sampan.hub.db.engine import make_default_url
 from sampan.hub.mirror.settings import Upstream, add_credentials, parse_upstreams
-from sampan.lib.dataclass import dataclass, fields
 from sampan.lib.log import LEVELS
 from sampan.lib.units import parse_size_bytes
 
@@ -61,8 +62,7 @@ class BadHubUsage(InvalidArgument):
     """The command line is wrong (exit status 125)."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class HubConfig:
+class HubConfig(Struct, frozen=True, kw_only=True):
     root: Path
     listen: str = "127.0.0.1:5000"
     public_url: str = ""  # where browsers and clients reach us; derived from `listen` when empty
@@ -318,7 +318,7 @@ def add_storage_flags(found: argparse.ArgumentParser, *, has_blobs: bool = True)
 
 def build(given: argparse.Namespace) -> HubConfig:
     """Make the configuration from parsed flags and defaults. Raises BadUsage."""
-    names = {field.name for field in fields(HubConfig)}
+    names = set(HubConfig.__struct_fields__)
     values = {key: value for key, value in vars(given).items() if key in names}
     values = {key: tuple(each) if isinstance(each, list) else each for key, each in values.items()}
     config = HubConfig(**{key: value for key, value in values.items() if value is not None})

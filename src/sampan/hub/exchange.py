@@ -14,6 +14,7 @@ from functools import partial
 from typing import Any, TypedDict, TypeVar
 
 from aiohttp import web
+from msgspec import Struct
 from sqlalchemy import Connection
 
 from sampan.errors import (
@@ -38,7 +39,6 @@ from sampan.hub.automation.builds import queue
 from sampan.hub.automation.builds.queue import AutomatedBuild, BuildStatus
 from sampan.hub.services import HubServices
 from sampan.hub.tidying.rules import check_governs
-from sampan.lib.dataclass import dataclass
 
 Result = TypeVar("Result")
 
@@ -60,8 +60,7 @@ class Window(TypedDict):
     offset: int
 
 
-@dataclass(frozen=True, slots=True)
-class Paging:
+class Paging(Struct, frozen=True):
     """One page of a list of `count` items; pages are numbered from 1."""
 
     page: int

@@ -16,13 +16,14 @@ from pathlib import Path
 from typing import Any
 
 from aiohttp import web
+from msgspec import field
 from sqlalchemy import Connection, Select, func, select
 
 from sampan.errors import SampanError, Unavailable
 from sampan.hub.accounts.schema import accounts
 from sampan.hub.db.engine import HubDatabase
 from sampan.hub.db.schema import blobs, manifests, repositories, tags
-from sampan.lib.dataclass import dataclass, field
+from sampan.lib.structs import Collaborator
 
 Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
 MayLook = Callable[[web.Request], Awaitable[bool]]
@@ -47,8 +48,7 @@ async def allow_everybody(_request: web.Request) -> bool:
     return True
 
 
-@dataclass(slots=True, eq=False, repr=False)
-class HubMetrics:
+class HubMetrics(Collaborator):
     """Counts requests, and serves /healthz and /metrics. Belongs to the event loop."""
 
     database: HubDatabase

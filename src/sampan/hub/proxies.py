@@ -17,9 +17,9 @@ from collections.abc import Awaitable, Callable, Sequence
 from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network
 
 from aiohttp import web
+from msgspec import Struct
 
 from sampan.hub.audit.senders import begin
-from sampan.lib.dataclass import dataclass
 from sampan.lib.log import fields
 
 log = logging.getLogger(__name__)
@@ -34,8 +34,7 @@ _SCHEME = re.compile(r"https?")
 _HOST = re.compile(r"([a-z0-9_.-]{1,255}|\[[0-9a-f:.]+\])(:\d{1,5})?")
 
 
-@dataclass(frozen=True, slots=True)
-class ForwardedClient:
+class ForwardedClient(Struct, frozen=True):
     """The client's address, and the scheme and host that it used; "" if no proxy reported them."""
 
     address: str

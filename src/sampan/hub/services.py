@@ -4,6 +4,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from urllib.parse import urlsplit
 
 from aiohttp import web
+from msgspec import Struct, field
 
 from sampan.hub.accounts.logins import Authenticator
 from sampan.hub.accounts.passwords import Passwords
@@ -19,11 +20,9 @@ from sampan.hub.repositories.figures import StorageCensus
 from sampan.hub.storage.driver import StorageDriver
 from sampan.hub.v2.disk_reserve import DiskRoom
 from sampan.lib.concurrency.workers import Workers
-from sampan.lib.dataclass import dataclass, field
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class HubServices:
+class HubServices(Struct, frozen=True, kw_only=True):
     """The services. `collect_garbage` runs one collection and returns a line about it;
     `drop_uploads` removes the files of uploads whose repository was deleted.
 

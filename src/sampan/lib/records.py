@@ -32,7 +32,7 @@ class LightRecord:
     __frozen__: ClassVar[bool] = False
 
     def __init_subclass__(cls, *, frozen: bool = False, kw_only: bool = False) -> None:
-        own = cls.__dict__.get("__annotations__", {})  # noqa: RUF063 - it loads ast and dis
+        own = cls.__annotations__  # its own alone; inspect.get_annotations would load ast and dis
         cls.__fields__ = tuple(dict.fromkeys((*cls.__fields__, *own)))
         given = {name: cls.__dict__[name] for name in own if name in cls.__dict__}
         cls.__defaults__ = {**cls.__defaults__, **given}

@@ -8,14 +8,14 @@ import os
 from collections.abc import Iterator
 from pathlib import Path
 
-from sampan.lib.dataclass import dataclass, field
+from msgspec import Struct, field
+
 from sampan.linux.cgroups import CgroupLayout, CgroupVersion
 
 _TICK_NS = 1_000_000_000 // os.sysconf("SC_CLK_TCK")
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class CgroupCpuStats:
+class CgroupCpuStats(Struct, frozen=True, kw_only=True):
     total_ns: int = 0
     user_ns: int = 0
     kernel_ns: int = 0
@@ -25,8 +25,7 @@ class CgroupCpuStats:
     throttled_ns: int = 0
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class CgroupMemoryStats:
+class CgroupMemoryStats(Struct, frozen=True, kw_only=True):
     usage_bytes: int = 0
     max_usage_bytes: int = 0
     limit_bytes: int = 0  # 0: none
@@ -34,8 +33,7 @@ class CgroupMemoryStats:
     details: dict[str, int] = field(default_factory=dict)  # memory.stat
 
 
-@dataclass(frozen=True, slots=True)
-class IoEntry:
+class IoEntry(Struct, frozen=True):
     """One row of io_service_bytes_recursive or io_serviced_recursive."""
 
     major: int
@@ -44,8 +42,7 @@ class IoEntry:
     value: int
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class GroupStats:
+class GroupStats(Struct, frozen=True, kw_only=True):
     cpu: CgroupCpuStats
     memory: CgroupMemoryStats
     pids: int = 0

@@ -18,8 +18,9 @@ from enum import StrEnum
 from pathlib import Path
 from typing import Self
 
+from msgspec import Struct
+
 from sampan.errors import Internal
-from sampan.lib.dataclass import dataclass
 from sampan.linux import libc
 
 ROOT = Path("/sys/fs/cgroup")
@@ -49,8 +50,7 @@ def join_group(parent: str, name: str) -> str:
     return posixpath.normpath("/" + f"{parent}/{name}".lstrip("/"))
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class CgroupLimits:
+class CgroupLimits(Struct, frozen=True, kw_only=True):
     """The limits that `update` changes; None leaves a limit as it is, -1 lifts it.
 
     Memory and swap, and quota and period, are pairs: who changes one half gives the other as well,
@@ -72,8 +72,7 @@ class CgroupLimits:
     devices: tuple["DeviceLimit", ...] = ()
 
 
-@dataclass(frozen=True, slots=True)
-class DeviceLimit:
+class DeviceLimit(Struct, frozen=True):
     """A limit of one block device. `kind` is rbps, wbps, riops, wiops or weight."""
 
     kind: str
@@ -82,8 +81,7 @@ class DeviceLimit:
     value: int  # 0 lifts it
 
 
-@dataclass(frozen=True, slots=True)
-class CgroupLayout:
+class CgroupLayout(Struct, frozen=True):
     """The mounted hierarchies: version 1's in `controllers`, version 2's in `unified`."""
 
     version: CgroupVersion

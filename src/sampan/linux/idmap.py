@@ -7,20 +7,18 @@ the lines of /proc/<pid>/uid_map do. A namespace may have several.
 from collections.abc import Iterable, Sequence
 from pathlib import Path
 
-from sampan.lib.dataclass import dataclass
+from msgspec import Struct
 
 OVERFLOW = 65534  # "nobody": what the kernel shows for a number without counterpart
 
 
-@dataclass(frozen=True, slots=True)
-class IdRange:
+class IdRange(Struct, frozen=True):
     inside: int
     outside: int
     count: int
 
 
-@dataclass(frozen=True, slots=True)
-class IdMap:
+class IdMap(Struct, frozen=True):
     uids: tuple[IdRange, ...]
     gids: tuple[IdRange, ...]
 

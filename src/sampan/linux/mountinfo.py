@@ -3,13 +3,12 @@
 import re
 from pathlib import Path
 
-from sampan.lib.dataclass import dataclass
+from msgspec import Struct
 
 _OCTAL = re.compile(r"\\([0-7]{3})")
 
 
-@dataclass(frozen=True, slots=True)
-class HostMount:
+class HostMount(Struct, frozen=True):
     point: str
     shared: bool  # passes mounts on, and gets those of its peers
     slave: bool  # gets those of its master

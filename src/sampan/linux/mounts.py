@@ -17,7 +17,8 @@ import threading
 from collections.abc import Iterable, Sequence
 from pathlib import Path
 
-from sampan.lib.dataclass import dataclass
+from msgspec import Struct
+
 from sampan.linux import libc
 from sampan.linux.file_owner import act_as
 
@@ -78,8 +79,7 @@ _LOCKED = {
 }
 
 
-@dataclass(frozen=True, slots=True)
-class KernelMount:
+class KernelMount(Struct, frozen=True):
     """A mount without a target. `source` of a bind is a path. Only overlays have `lowers`, and
     `owner`, who gets the files that overlayfs makes for itself (see file_owner.py).
     """
@@ -91,8 +91,7 @@ class KernelMount:
     owner: tuple[int, int] | None = None
 
 
-@dataclass(frozen=True, slots=True)
-class ParsedOptions:
+class ParsedOptions(Struct, frozen=True):
     flags: int
     propagation: int
     data: tuple[str, ...]

@@ -16,8 +16,9 @@ from enum import Enum
 from functools import cache
 from pathlib import Path
 
+from msgspec import Struct
+
 from sampan.errors import Unsupported
-from sampan.lib.dataclass import dataclass
 from sampan.linux import libc
 from sampan.linux.idmap import IdMap, IdRange, parse_ranges
 from sampan.linux.mounts import unmount
@@ -39,8 +40,7 @@ class Privileged(Enum):
     HOST_LINKS = "a rootless engine can't put containers on the host's interfaces"
 
 
-@dataclass(frozen=True, slots=True)
-class Privileges:
+class Privileges(Struct, frozen=True):
     """The engine's standing; `ids` is the mapping of its user namespace, None for the machine's."""
 
     ids: IdMap | None = None

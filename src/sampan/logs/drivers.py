@@ -11,8 +11,9 @@ like that of `local` besides, for `docker logs`: the cache, which has options of
 import re
 from collections.abc import Mapping
 
+from msgspec import Struct
+
 from sampan.errors import InvalidArgument
-from sampan.lib.dataclass import dataclass
 from sampan.lib.go.gobool import BOOLEANS
 from sampan.logs import tags
 from sampan.logs.remotes import ATTRIBUTES, REMOTES
@@ -35,8 +36,7 @@ _UNLIMITED = "-1"
 _HUMAN_SIZE = re.compile(r"(\d+(?:\.\d+)?) ?([kmgtp]?)(?:i?b)?")
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class RotationSettings:
+class RotationSettings(Struct, frozen=True, kw_only=True):
     max_size_bytes: int | None = None  # None: no limit
     max_files: int = 1
     compress: bool = False
@@ -48,8 +48,7 @@ _DEFAULTS = {
 }
 
 
-@dataclass(frozen=True, slots=True)
-class Buffering:
+class Buffering(Struct, frozen=True):
     """The size of a remote driver's queue, and whether a full queue drops lines at once."""
 
     size_bytes: int

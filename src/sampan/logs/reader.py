@@ -12,7 +12,8 @@ from collections.abc import AsyncIterator, Iterator
 from pathlib import Path
 from typing import Any
 
-from sampan.lib.dataclass import dataclass
+from msgspec import Struct
+
 from sampan.linux.inotify import FolderWatch
 from sampan.logs.handover import Handover
 from sampan.logs.jsonfile import JsonLogParser, JsonLogRecord
@@ -22,8 +23,7 @@ POLL_S = 1.0  # besides inotify: a lost event, or no inotify at all
 POLL_ALONE_S = 0.1
 
 
-@dataclass(frozen=True, slots=True)
-class _Selection:
+class _Selection(Struct, frozen=True):
     since_ns: int
     until_ns: int
     stdout: bool

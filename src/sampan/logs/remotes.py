@@ -3,7 +3,8 @@
 from collections.abc import Callable, Mapping
 from typing import Any
 
-from sampan.lib.dataclass import dataclass
+from msgspec import Struct
+
 from sampan.logs import awslogs, fluentd, gelf, journald, splunk, syslog, tags
 from sampan.logs.destinations import Destination
 
@@ -15,8 +16,7 @@ def _accept(options: Mapping[str, str]) -> None:
     return
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class RemoteDriver:
+class RemoteDriver(Struct, frozen=True, kw_only=True):
     """A driver's parts. `check` also sees the daemon's default options, which containers complete;
     `check_complete` sees only those of a container. Both raise InvalidArgument."""
 

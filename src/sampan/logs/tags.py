@@ -7,8 +7,9 @@ A tag is a Go template over dockerd's facts of a container (`LogTagFacts.fields`
 import re
 from collections.abc import Mapping, Sequence
 
+from msgspec import Struct
+
 from sampan.errors import InvalidArgument
-from sampan.lib.dataclass import dataclass
 from sampan.lib.gotemplate.nodes import TemplateError
 from sampan.lib.gotemplate.template import Template
 from sampan.lib.gotemplate.values import GoStruct
@@ -16,8 +17,7 @@ from sampan.lib.gotemplate.values import GoStruct
 DEFAULT_TAG = "{{.ID}}"
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class LogTagFacts:
+class LogTagFacts(Struct, frozen=True, kw_only=True):
     """The facts of a container that tag templates may name. `image_id` begins with `sha256:`."""
 
     id: str

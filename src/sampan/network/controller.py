@@ -16,8 +16,9 @@ from contextlib import ExitStack, suppress
 from functools import partial
 from pathlib import Path
 
+from msgspec import Struct, field
+
 from sampan.errors import Denied, Internal, NotFound, Unavailable
-from sampan.lib.dataclass import dataclass, field
 from sampan.lib.ids import random_id
 from sampan.lib.log import fields
 from sampan.linux import namespaces
@@ -52,8 +53,7 @@ from sampan.network.unsettled import UnsettledEndpoints
 log = logging.getLogger(__name__)
 
 
-@dataclass(slots=True)
-class Sandbox:
+class Sandbox(Struct):
     """One container's networking; it has a namespace of ours only if `path` is there."""
 
     path: Path

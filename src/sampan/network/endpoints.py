@@ -4,8 +4,9 @@ import re
 from collections.abc import Iterable
 from ipaddress import ip_network
 
+from msgspec.structs import replace
+
 from sampan.errors import Conflict, Denied, InvalidArgument
-from sampan.lib.dataclass import replace
 from sampan.lib.ids import short
 from sampan.network.bridge.interface_settings import parse_settings
 from sampan.network.model import (

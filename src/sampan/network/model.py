@@ -9,8 +9,9 @@ from collections.abc import Mapping
 from ipaddress import IPv4Address, IPv6Address, ip_address
 from pathlib import Path
 
+from msgspec import Struct, field
+
 from sampan.errors import Denied, InvalidArgument, NotFound
-from sampan.lib.dataclass import dataclass, field
 
 BRIDGE, HOST, NONE = "bridge", "host", "none"
 MACVLAN, IPVLAN = "macvlan", "ipvlan"
@@ -63,8 +64,7 @@ OPTION_MACVLAN_MODE = "macvlan_mode"
 OPTION_IPVLAN_MODE, OPTION_IPVLAN_FLAG = "ipvlan_mode", "ipvlan_flag"
 
 
-@dataclass(frozen=True, slots=True)
-class NameSettings:
+class NameSettings(Struct, frozen=True):
     """The daemon's default DNS settings for containers; empty parts are taken from the host."""
 
     servers: tuple[str, ...] = ()
@@ -76,8 +76,7 @@ class NameSettings:
 DEFAULT_GATEWAY_AUX = "DefaultGatewayIPv4", "DefaultGatewayIPv6"
 
 
-@dataclass(frozen=True, slots=True)
-class NetworkSettings:
+class NetworkSettings(Struct, frozen=True):
     """The networking part of one daemon's configuration."""
 
     netns_root: Path  # one mount per sandbox, named by the container's id
@@ -128,8 +127,7 @@ def parse_address(text: str) -> IPv4Address | IPv6Address:
     return ip_address(text)
 
 
-@dataclass(frozen=True, slots=True)
-class Pool:
+class Pool(Struct, frozen=True):
     """One subnet of a network (IPAM config)."""
 
     subnet: str = ""
@@ -138,8 +136,7 @@ class Pool:
     aux: Mapping[str, str] = field(default_factory=dict)
 
 
-@dataclass(frozen=True, slots=True)
-class NetworkSpec:
+class NetworkSpec(Struct, frozen=True):
     """A request to create a network."""
 
     name: str
@@ -158,8 +155,7 @@ class NetworkSpec:
     config_from: str = ""  # the name of a configuration network (see `templates`)
 
 
-@dataclass(frozen=True, slots=True)
-class LocalNetwork:
+class LocalNetwork(Struct, frozen=True):
     id: str
     name: str
     driver: str
@@ -242,8 +238,7 @@ class LocalNetwork:
         return default if text == "" else text in {"true", "1", "t"}
 
 
-@dataclass(frozen=True, slots=True)
-class EndpointRequest:
+class EndpointRequest(Struct, frozen=True):
     """A container's request to join one network."""
 
     network_id: str
@@ -259,8 +254,7 @@ class EndpointRequest:
     with_ipv6: bool = True  # False: the container has it switched off
 
 
-@dataclass(frozen=True, slots=True)
-class SandboxEndpoint:
+class SandboxEndpoint(Struct, frozen=True):
     """A container's place in a network. Host and none networks have no addresses."""
 
     id: str
@@ -287,8 +281,7 @@ class SandboxEndpoint:
     virtual6: str = ""
 
 
-@dataclass(frozen=True, slots=True)
-class PortRequest:
+class PortRequest(Struct, frozen=True):
     proto: str  # "tcp", "udp", "sctp"
     container_port: int
     host_ip: str = ""  # "": the network's or the daemon's default
@@ -297,8 +290,7 @@ class PortRequest:
     relayed: bool = False  # no rule leads there: a relay carries it
 
 
-@dataclass(frozen=True, slots=True)
-class PublishedPort:
+class PublishedPort(Struct, frozen=True):
     proto: str
     container_port: int
     host_ip: str

@@ -7,7 +7,8 @@ import threading
 from contextlib import ExitStack
 from typing import TYPE_CHECKING
 
-from sampan.lib.dataclass import dataclass
+from msgspec import Struct
+
 from sampan.linux.net.netlink import Netlink
 from sampan.linux.net.nftwin import NftTwin
 from sampan.linux.net.nfwatch import RulesetWatch
@@ -32,8 +33,7 @@ if TYPE_CHECKING:
     from sampan.network.rootless.boundary import Boundary
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class NetworkParts:
+class NetworkParts(Struct, frozen=True, kw_only=True):
     settings: NetworkSettings
     netlink: Netlink
     nft: NftTwin

@@ -4,8 +4,9 @@ import secrets
 from collections.abc import Mapping, Sequence
 from ipaddress import IPv6Network, ip_address, ip_network
 
+from msgspec.structs import replace
+
 from sampan.errors import Denied, Internal, InvalidArgument, NotFound, Unavailable
-from sampan.lib.dataclass import replace
 from sampan.lib.ids import random_id, short
 from sampan.network.bridge.parents import name_dummy_parent
 from sampan.network.ipam import (

@@ -19,9 +19,11 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, TypeVar
 
+from msgspec import Struct
+from msgspec.structs import replace
+
 from sampan.errors import AlreadyExists, Unsupported
 from sampan.lib.concurrency.workers import Workers
-from sampan.lib.dataclass import dataclass, replace
 from sampan.lib.go.gotime import now_ns
 from sampan.lib.log import fields
 from sampan.linux.namespaces import MakeNetns
@@ -57,8 +59,7 @@ log = logging.getLogger(__name__)
 Result = TypeVar("Result")
 
 
-@dataclass(frozen=True, slots=True)
-class NewSandbox:
+class NewSandbox(Struct, frozen=True):
     """A namespace to be made; `dns` are the container's own servers.
 
     With `sees_rules` programs in it may look for Docker's rules of name resolution. `make` makes

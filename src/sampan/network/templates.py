@@ -6,8 +6,9 @@ driver options, labels), so that one command (`--config-from`) makes the network
 
 from collections.abc import Iterable
 
+from msgspec.structs import replace
+
 from sampan.errors import Denied, NotFound
-from sampan.lib.dataclass import replace
 from sampan.lib.ids import random_id
 from sampan.network.model import NULL_DRIVER, LocalNetwork, NetworkSpec
 from sampan.network.plan import check_name, check_pools

@@ -12,8 +12,10 @@ distribution/reference as the CLI 28 shows them.
 
 import re
 
+from msgspec import Struct
+from msgspec.structs import replace
+
 from sampan.errors import InvalidArgument
-from sampan.lib.dataclass import dataclass, replace
 from sampan.oci.digest import Digest, parse_digest
 
 DEFAULT_DOMAIN = "docker.io"
@@ -50,8 +52,7 @@ class InvalidTag(InvalidArgument):
         super().__init__("invalid tag format")
 
 
-@dataclass(frozen=True, slots=True)
-class Reference:
+class Reference(Struct, frozen=True):
     """A parsed name; `str()` is canonical."""
 
     domain: str

@@ -13,9 +13,9 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from urllib.parse import urlencode
 
 import msgspec
+from msgspec import field
 
 from sampan.lib.concurrency.locks import KeyedLocks
-from sampan.lib.dataclass import dataclass, field
 from sampan.registry.failures import (
     ErrorAnswer,
     ErrorItem,
@@ -37,8 +37,7 @@ _PARAMETER = re.compile(r'\s*([A-Za-z0-9_-]+)\s*=\s*(?:"((?:[^"\\]|\\.)*)"|([^\s
 _SCHEME = re.compile(r"\s*([A-Za-z][A-Za-z0-9_-]*)(?:\s+|$)(?!=)")
 
 
-@dataclass(frozen=True, slots=True)
-class Challenge:
+class Challenge(msgspec.Struct, frozen=True):
     """One scheme that a registry offers; `scheme` in lower case."""
 
     scheme: str
@@ -73,8 +72,7 @@ class _TokenAnswer(msgspec.Struct, frozen=True):
     refresh_token: str | None = None
 
 
-@dataclass(frozen=True, slots=True)
-class Token:
+class Token(msgspec.Struct, frozen=True):
     """`refresh` only when an offline token was asked for and given."""
 
     value: str

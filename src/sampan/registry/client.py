@@ -18,9 +18,10 @@ from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from functools import cached_property
 
 import aiohttp
+from msgspec import Struct
+from msgspec.structs import replace
 
 from sampan.errors import InvalidArgument, SampanError
-from sampan.lib.dataclass import dataclass, replace
 from sampan.oci.reference import Reference
 from sampan.registry.auth import Authorizer, Challenge, parse_challenges, repository_scope
 from sampan.registry.failures import (
@@ -49,8 +50,7 @@ DISCOVERY_LIFETIME_S = 300.0
 _PATIENCE_S = {"GET": 600.0, "POST": 3600.0, "PATCH": 3600.0, "PUT": 3600.0}
 
 
-@dataclass(frozen=True, slots=True)
-class Discovered:
+class Discovered(Struct, frozen=True):
     """The challenges that `/v2/` of an endpoint answered, and when to ask again."""
 
     challenges: tuple[Challenge, ...]
@@ -346,8 +346,7 @@ class Repository:
             self._challenges = found
 
 
-@dataclass(frozen=True, slots=True)
-class _Exchange:
+class _Exchange(Struct, frozen=True):
     """One request as asked for, to be sent once or more."""
 
     method: str

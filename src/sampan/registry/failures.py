@@ -14,7 +14,6 @@ import aiohttp
 import msgspec
 
 from sampan.errors import DataLoss, Internal
-from sampan.lib.dataclass import dataclass
 from sampan.lib.web.bodies import read_up_to
 from sampan.lib.web.failures import describe_failure
 
@@ -26,8 +25,7 @@ MAX_RETRY_AFTER_S = 30.0
 _TEMPORARY = frozenset({429, 502, 503, 504})
 
 
-@dataclass(frozen=True, slots=True)
-class ErrorItem:
+class ErrorItem(msgspec.Struct, frozen=True):
     """One entry of a registry's error body: `MANIFEST_UNKNOWN`, text."""
 
     code: str

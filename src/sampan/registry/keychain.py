@@ -13,12 +13,10 @@ from typing import Any
 
 import msgspec
 
-from sampan.lib.dataclass import dataclass
 from sampan.registry.settings import HUB_DOMAIN, HUB_INDEX, HUB_REGISTRY
 
 
-@dataclass(frozen=True, slots=True)
-class Credentials:
+class Credentials(msgspec.Struct, frozen=True):
     """At most one way in: a bearer token, an identity (refresh) token, or name and password."""
 
     username: str = ""

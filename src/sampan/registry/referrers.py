@@ -7,7 +7,6 @@ distribution specification. Two clients that add to it at once may lose an entry
 
 import msgspec
 
-from sampan.lib.dataclass import dataclass
 from sampan.oci import mediatypes
 from sampan.oci.descriptor import Descriptor
 from sampan.oci.manifest import Index, encode
@@ -18,8 +17,7 @@ from sampan.registry.transport import read_capped
 _LIST_BYTES = 4 << 20
 
 
-@dataclass(frozen=True, slots=True)
-class Referrers:
+class Referrers(msgspec.Struct, frozen=True):
     """`by_tag`: the registry has no list of its own."""
 
     entries: tuple[Descriptor, ...]

@@ -9,9 +9,9 @@ from collections.abc import AsyncIterator, Collection
 from typing import Protocol
 
 import msgspec
+from msgspec.structs import replace
 
 from sampan.errors import DataLoss, InvalidArgument, NotFound, Unsupported
-from sampan.lib.dataclass import dataclass, replace
 from sampan.oci import mediatypes
 from sampan.oci.descriptor import Descriptor, Platform
 from sampan.oci.digest import Digest, InvalidDigest, parse_digest, sha256_of
@@ -53,16 +53,14 @@ class ManifestCorrupt(DataLoss):
         super().__init__(f"manifest verification failed for digest {digest}")
 
 
-@dataclass(frozen=True, slots=True)
-class ManifestBlob:
+class ManifestBlob(msgspec.Struct, frozen=True):
     """A manifest's exact bytes with their description."""
 
     descriptor: Descriptor
     data: bytes
 
 
-@dataclass(frozen=True, slots=True)
-class ResolvedManifest:
+class ResolvedManifest(msgspec.Struct, frozen=True):
     """`top` is what the reference names (maybe an index), `manifest` one image of it."""
 
     reference: Reference

@@ -18,8 +18,9 @@ from collections.abc import Iterable, Mapping
 from pathlib import Path
 from urllib.parse import urlsplit
 
+from msgspec import Struct, field
+
 from sampan.errors import InvalidArgument
-from sampan.lib.dataclass import dataclass, field
 from sampan.lib.web.proxies import Proxies, split_port
 
 HUB_DOMAIN = "docker.io"
@@ -30,8 +31,7 @@ LOOPBACK = ("127.0.0.0/8", "::1/128")
 _HOST = re.compile(r"(\[[0-9A-Fa-f:.]+\]|[A-Za-z0-9.-]+)(:[0-9]{1,5})?")
 
 
-@dataclass(frozen=True, slots=True)
-class RegistrySettings:
+class RegistrySettings(Struct, frozen=True):
     """`insecure` and `mirrors` (of docker.io) as dockerd's flags of these names have them;
     `mirrors_of` by registry; `default` is the host[:port] that serves docker.io's names."""
 
@@ -47,8 +47,7 @@ class RegistrySettings:
     proxies: Proxies = field(default_factory=Proxies)
 
 
-@dataclass(frozen=True, slots=True)
-class RegistryEndpoint:
+class RegistryEndpoint(Struct, frozen=True):
     """One base URL to try: `https://host[:port]`, without a slash at the end."""
 
     base: str

@@ -16,10 +16,11 @@ from urllib.parse import urlsplit
 import aiohttp
 from aiohttp.abc import AbstractResolver, ResolveResult
 from aiohttp.resolver import DefaultResolver
+from msgspec import Struct
+from msgspec.structs import replace
 from yarl import URL
 
 from sampan.errors import InvalidArgument
-from sampan.lib.dataclass import dataclass, replace
 from sampan.lib.tls import client_context
 from sampan.lib.web.proxies import split_port
 from sampan.registry.failures import ErrorAnswer, ErrorItem, unreachable
@@ -85,8 +86,7 @@ class GuardedResolver(AbstractResolver):
         return self._inner
 
 
-@dataclass(frozen=True, slots=True)
-class _Sending:
+class _Sending(Struct, frozen=True):
     """A request for each address of a redirect; other origins don't get its Authorization."""
 
     method: str

@@ -12,7 +12,6 @@
 Times are Unix nanoseconds, 0 for none. The engine stores `JobInfo` and `JobRun` in this encoding.
 """
 
-from sampan.lib.dataclass import dataclass
 from sampan.wire.buildkit.protobuf import (
     Message,
     boolean,
@@ -31,7 +30,6 @@ SUCCEEDED, FAILED, TIMED_OUT, CANCELLED = "succeeded", "failed", "timed_out", "c
 MANUAL, SCHEDULE = "manual", "schedule"
 
 
-@dataclass(slots=True)
 class JobSchedule(Message):
     cron: str = text(1)
     timezone: str = text(2)
@@ -39,13 +37,11 @@ class JobSchedule(Message):
     missed_fires: str = text(4)
 
 
-@dataclass(slots=True)
 class JobTrigger(Message):
     manual: bool = boolean(1)
     schedule: JobSchedule | None = message(2, JobSchedule)
 
 
-@dataclass(slots=True)
 class JobSpec(Message):
     """`container_spec` is the JSON body of POST /containers/create."""
 
@@ -58,19 +54,16 @@ class JobSpec(Message):
     run_history_limit: int = integer(7)
 
 
-@dataclass(slots=True)
 class RunExitCode(Message):
     value: int = integer(1)
 
 
-@dataclass(slots=True)
 class RunCause(Message):
     kind: str = text(1)
     scheduled_at_nano: int = integer(2)
     fired_at_nano: int = integer(3)
 
 
-@dataclass(slots=True)
 class JobRun(Message):
     id: str = text(1)
     job_id: str = text(2)
@@ -86,7 +79,6 @@ class JobRun(Message):
     trigger: RunCause | None = message(12, RunCause)
 
 
-@dataclass(slots=True)
 class JobInfo(Message):
     id: str = text(1)
     name: str = text(2)
@@ -100,43 +92,36 @@ class JobInfo(Message):
     latest_run: JobRun | None = message(10, JobRun)
 
 
-@dataclass(slots=True)
 class NewJob(Message):
     name: str = text(1)
     spec: JobSpec | None = message(2, JobSpec)
 
 
-@dataclass(slots=True)
 class JobCreated(Message):
     job: JobInfo | None = message(1, JobInfo)
     created: bool = boolean(2)
 
 
-@dataclass(slots=True)
 class JobCreatedAndRun(Message):
     job: JobInfo | None = message(1, JobInfo)
     run: JobRun | None = message(2, JobRun)
     created: bool = boolean(3)
 
 
-@dataclass(slots=True)
 class JobChoice(Message):
     job_ref: str = text(1)
 
 
-@dataclass(slots=True)
 class JobStart(Message):
     job_ref: str = text(1)
     reschedule: bool = boolean(2)
 
 
-@dataclass(slots=True)
 class JobRemoval(Message):
     job_ref: str = text(1)
     runs_removal: str = text(2)
 
 
-@dataclass(slots=True)
 class JobFilter(Message):
     names: list[str] = texts(1)
     labels: list[str] = texts(2)
@@ -146,46 +131,38 @@ class JobFilter(Message):
     latest_run_states: list[str] = texts(6)
 
 
-@dataclass(slots=True)
 class JobList(Message):
     jobs: list[JobInfo] = messages(1, JobInfo)
 
 
-@dataclass(slots=True)
 class JobPrune(Message):
     labels: list[str] = texts(1)
 
 
-@dataclass(slots=True)
 class JobsPruned(Message):
     removed_job_ids: list[str] = texts(1)
 
 
-@dataclass(slots=True)
 class RunChoice(Message):
     job_ref: str = text(1)
     run_ref: str = text(2)
     condition: str = text(3)
 
 
-@dataclass(slots=True)
 class RunReply(Message):
     run: JobRun | None = message(1, JobRun)
 
 
-@dataclass(slots=True)
 class RunCancelled(Message):
     run_id: str = text(1)
 
 
-@dataclass(slots=True)
 class RunQuery(Message):
     job_ref: str = text(1)
     limit: int = integer(2)
     before: str = text(3)
 
 
-@dataclass(slots=True)
 class RunPage(Message):
     runs: list[JobRun] = messages(1, JobRun)
     next_cursor: str = text(2)

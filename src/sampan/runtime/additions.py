@@ -4,21 +4,22 @@ import os
 from collections.abc import Container
 from typing import Any
 
+from msgspec import field
+
 from sampan.errors import Unsupported
-from sampan.lib.dataclass import dataclass, field
+from sampan.lib.structs import Collaborator
 from sampan.linux.privileges import read_privileges
 from sampan.runtime.runtimes import Runtimes, read_features
 from sampan.wire.containers import HostSettings
 
 
-@dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class SpecAdditions:
+class SpecAdditions(Collaborator, kw_only=True):
     """`cdi_folders` hold the descriptions of devices, weakest first. All methods block."""
 
     runtimes: Runtimes
     cdi_folders: tuple[str, ...] = ()
     time_namespaces: bool = True
-    _features: dict[str, dict[str, Any]] = field(default_factory=dict, init=False)
+    _features: dict[str, dict[str, Any]] = field(default_factory=dict)
 
     def apply(self, spec: dict[str, Any], host: HostSettings, taken: Container[str]) -> None:
         """Change `spec` in place; `taken` has the destinations of the container's own mounts."""

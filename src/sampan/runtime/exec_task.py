@@ -16,15 +16,14 @@ from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import Any
 
-from sampan.lib.dataclass import dataclass
+from sampan.lib.structs import Collaborator
 from sampan.runtime.streams import TaskStream
 from sampan.runtime.task_spec import ExecSpec
 
 LARGEST_EXTENT = 0xFFFF  # struct winsize has 16 bits for each
 
 
-@dataclass(slots=True, eq=False, repr=False)
-class ExecTask:
+class ExecTask(Collaborator):
     """A process started by `Task.exec`. `call` asks the container's monitor."""
 
     id: str

@@ -7,8 +7,9 @@ The delay starts at 100 ms, doubles with each restart up to a minute, and starts
 of ten seconds (moby restartmanager).
 """
 
+from msgspec import Struct
+
 from sampan.errors import InvalidArgument
-from sampan.lib.dataclass import dataclass
 from sampan.wire.containers import RestartSettings
 
 FIRST_DELAY_S = 0.1
@@ -17,8 +18,7 @@ GOOD_RUN_S = 10.0
 _NAMES = ("", "no", "always", "on-failure", "unless-stopped")
 
 
-@dataclass(frozen=True, slots=True)
-class RestartDecision:
+class RestartDecision(Struct, frozen=True):
     restart: bool
     delay_s: float  # before it, and the base of the next one
     reason: str

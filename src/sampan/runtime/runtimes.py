@@ -15,10 +15,12 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
+from msgspec import Struct
+from msgspec.structs import replace
+
 from sampan.errors import InvalidArgument, Unavailable
 from sampan.lib import needs
 from sampan.lib.concurrency.workers import Workers
-from sampan.lib.dataclass import dataclass, replace
 from sampan.lib.log import fields
 from sampan.linux import scopes
 
@@ -29,8 +31,7 @@ BUILT_IN = ("crun", "runc", *CONTAINERD_NAMES)  # what needs no configuration
 log = logging.getLogger(__name__)
 
 
-@dataclass(frozen=True, slots=True)
-class OciRuntime:
+class OciRuntime(Struct, frozen=True):
     """One configured runtime."""
 
     name: str

@@ -3,12 +3,12 @@
 from pathlib import Path
 from typing import Any
 
+from msgspec import Struct, field
+
 from sampan.errors import Internal
-from sampan.lib.dataclass import dataclass, field
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class LogTarget:
+class LogTarget(Struct, frozen=True, kw_only=True):
     """The path and rotation of a json-file log that a monitor writes."""
 
     path: Path
@@ -18,8 +18,7 @@ class LogTarget:
     attrs: dict[str, str] = field(default_factory=dict)  # added to every record
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class RemoteLog:
+class RemoteLog(Struct, frozen=True, kw_only=True):
     """The settings of a remote log driver, made by its module in `logs`, and of its queue."""
 
     driver: str
@@ -29,8 +28,7 @@ class RemoteLog:
     cache: LogTarget | None = None  # a copy that can be read back
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class ContainerTaskSpec:
+class ContainerTaskSpec(Struct, frozen=True, kw_only=True):
     """One run of a container. `bundle` holds config.json; `state_dir` is made for the task."""
 
     id: str
@@ -47,8 +45,7 @@ class ContainerTaskSpec:
     spool_dir: Path | None = None  # for output that a stalled client hasn't read
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class ExecSpec:
+class ExecSpec(Struct, frozen=True, kw_only=True):
     """One more process in a running container; `process` is an OCI process object."""
 
     id: str
@@ -61,8 +58,7 @@ class ExecSpec:
     terminal_owner: int | None = None  # the uid, if it isn't that of the container's own process
 
 
-@dataclass(frozen=True, slots=True)
-class ExitStatus:
+class ExitStatus(Struct, frozen=True):
     code: int  # 128 + n after signal n
     exited_ns: int
     oom_killed: bool = False

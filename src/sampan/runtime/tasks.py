@@ -18,9 +18,9 @@ from pathlib import Path
 from typing import Any
 
 import msgspec
+from msgspec.structs import replace
 
 from sampan.lib.concurrency.workers import Workers
-from sampan.lib.dataclass import replace
 from sampan.lib.log import fields
 from sampan.linux import scopes
 from sampan.linux.cgroups import CgroupLayout, find_own_procs_file

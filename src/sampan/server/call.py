@@ -11,10 +11,10 @@ from contextlib import AbstractContextManager
 from typing import Any, TypeVar, cast
 
 from aiohttp import web
+from msgspec import Struct
 
 from sampan.engine.trash.rules import removing_for
 from sampan.errors import InvalidArgument
-from sampan.lib.dataclass import dataclass
 from sampan.oci.platform import Platform, parse_platform
 from sampan.registry import keychain
 from sampan.registry.keychain import Credentials
@@ -35,8 +35,7 @@ _NAMES_ONE = re.compile(r"/v\d")
 _BEFORE = ApiVersion(1, 51)
 
 
-@dataclass(frozen=True, slots=True)
-class EngineCall:
+class EngineCall(Struct, frozen=True):
     """One request to the Engine API. `base_headers` go into every response."""
 
     request: web.BaseRequest

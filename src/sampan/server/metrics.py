@@ -10,6 +10,7 @@ import socket
 from collections.abc import Callable, Iterable
 
 from aiohttp import web
+from msgspec import Struct
 from prometheus_client import (
     CollectorRegistry,
     Counter,
@@ -21,7 +22,6 @@ from prometheus_client import (
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metric
 from prometheus_client.process_collector import ProcessCollector
 
-from sampan.lib.dataclass import dataclass
 from sampan.wire.system import Info
 
 ACTIONS = {  # of containers, by the route that asks for them
@@ -38,8 +38,7 @@ NETWORK_ACTIONS = {
 BUILDS = frozenset({("POST", "/build")})
 
 
-@dataclass(frozen=True, slots=True)
-class EngineCounters:
+class EngineCounters(Struct, frozen=True):
     """The counters that other parts of the engine keep."""
 
     events: int = 0

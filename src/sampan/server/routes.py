@@ -12,8 +12,9 @@ from functools import partial
 from typing import TYPE_CHECKING, TypeVar
 
 from aiohttp import web
+from msgspec import Struct
+from msgspec.structs import replace
 
-from sampan.lib.dataclass import dataclass, replace
 from sampan.wire.versions import MINIMUM, ApiVersion
 
 if TYPE_CHECKING:
@@ -25,8 +26,7 @@ Handler = Callable[["EngineCall"], Awaitable[web.StreamResponse]]
 _HOLE = re.compile(r"\{(\w+)(?::(\.\*))?\}")
 
 
-@dataclass(frozen=True, slots=True)
-class EngineRoute:
+class EngineRoute(Struct, frozen=True):
     """One endpoint. Clients with an API version before `since` get 'page not found'."""
 
     method: str

@@ -6,7 +6,8 @@ is about; its layers are the statements.
 
 from collections.abc import Sequence
 
-from sampan.lib.dataclass import dataclass
+from msgspec import Struct
+
 from sampan.oci.descriptor import Descriptor, Platform
 from sampan.oci.digest import Digest
 from sampan.oci.manifest import Index, Manifest
@@ -22,8 +23,7 @@ ARTIFACT = "application/vnd.docker.attestation.manifest.v1+json"
 NOWHERE = Platform(architecture="unknown", os="unknown")
 
 
-@dataclass(frozen=True, slots=True)
-class Stated:
+class Stated(Struct, frozen=True):
     """A locally stored statement."""
 
     blob: Descriptor

@@ -23,9 +23,10 @@ from pathlib import Path
 from types import TracebackType
 from typing import BinaryIO, Self
 
+from msgspec import Struct
+
 from sampan.errors import DataLoss, Internal, NotFound
 from sampan.lib.atomicfile import fsync_dir, write_all
-from sampan.lib.dataclass import dataclass
 from sampan.linux.sync import start_writeback
 from sampan.oci.digest import PREFIX, Digest, encoded, parse_digest
 from sampan.store.trees.members import NoSpace, is_full
@@ -41,8 +42,7 @@ PARTIAL_AGE_S = 24 * 3600
 PARTIAL_TOTAL_BYTES = 10 << 30
 
 
-@dataclass(frozen=True, slots=True)
-class ContentBlob:
+class ContentBlob(Struct, frozen=True):
     digest: Digest
     size_bytes: int
 

@@ -13,7 +13,8 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from pathlib import Path
 
-from sampan.lib.dataclass import dataclass, field
+from msgspec import Struct, field
+
 from sampan.oci.digest import Digest, chain_ids
 from sampan.store.content import BlobNotFound
 from sampan.store.removal import remove_tree
@@ -24,15 +25,13 @@ _AT_ONCE = 32  # snapshots in one commit: it must fit into the log's reserve (li
 _THREADS = 4  # that remove files: each waits for the file system's journal
 
 
-@dataclass(frozen=True, slots=True)
-class CollectedGarbage:
+class CollectedGarbage(Struct, frozen=True):
     blobs: int
     snapshots: int
     freed_bytes: int
 
 
-@dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class GarbageCollector(StoreUser):
+class GarbageCollector(StoreUser, kw_only=True):
     """Thread-safe: collections wait for each other.
 
     `active` names the active snapshots in use (containers, build steps).

@@ -9,7 +9,8 @@ has rules of its own, and is left to who removes one at a time.
 import sqlite3
 from collections.abc import Iterable, Sequence
 
-from sampan.lib.dataclass import dataclass
+from msgspec import Struct
+
 from sampan.oci.digest import Digest
 from sampan.oci.reference import Reference, parse_reference
 
@@ -30,8 +31,7 @@ RELEASE = (
 )
 
 
-@dataclass(frozen=True, slots=True)
-class Cleared:
+class Cleared(Struct, frozen=True):
     """The names that one image lost, in order, and whether it was removed."""
 
     names: Sequence[Reference]

@@ -10,8 +10,8 @@ from functools import lru_cache
 from typing import Any
 
 import msgspec
+from msgspec import Struct
 
-from sampan.lib.dataclass import dataclass
 from sampan.oci.descriptor import Descriptor
 from sampan.oci.digest import ChainId, Digest
 from sampan.oci.image_config import ImageSpec
@@ -19,8 +19,7 @@ from sampan.oci.image_config import ImageSpec
 COLUMNS = "id, manifest, layers, chain_id, size_bytes, parent, created_ns, tagged_ns, built_here"
 
 
-@dataclass(frozen=True, slots=True)
-class Image:
+class Image(Struct, frozen=True):
     """One image. `size_bytes` is the sum of its unpacked layers; 0 in a time means never.
 
     `tagged_ns` is negative when users have removed the image and only others, built on it, keep it.
@@ -38,16 +37,14 @@ class Image:
     built_here: bool
 
 
-@dataclass(frozen=True, slots=True)
-class NamedImage:
+class NamedImage(Struct, frozen=True):
     """An image with the manifest or index that it was published as (`top`, see tops.py)."""
 
     image: Image
     top: Digest | None = None
 
 
-@dataclass(frozen=True, slots=True)
-class LocalLayer:
+class LocalLayer(Struct, frozen=True):
     """One layer of an image, with the blob that is here."""
 
     diff_id: Digest

@@ -15,8 +15,8 @@ annotations say what they are about.
 from collections.abc import Mapping, Sequence
 
 import msgspec
+from msgspec import Struct
 
-from sampan.lib.dataclass import dataclass
 from sampan.oci import manifest as manifests
 from sampan.oci import mediatypes
 from sampan.oci.descriptor import Descriptor, Platform
@@ -41,16 +41,14 @@ from sampan.store.trees.compress import Form, pack
 DEFAULT_FORM = Form()
 
 
-@dataclass(frozen=True, slots=True)
-class Attestation:
+class Attestation(Struct, frozen=True):
     """An in-toto statement, whose subject is the manifest of the image that it is about."""
 
     predicate_type: str
     statement: bytes
 
 
-@dataclass(frozen=True, slots=True)
-class IndexPart:
+class IndexPart(Struct, frozen=True):
     """One platform of an index. `platform` is the image's own unless said."""
 
     image: Image
@@ -60,8 +58,7 @@ class IndexPart:
     annotations: Mapping[str, str] | None = None  # of the entry in the index
 
 
-@dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class IndexWriter(StoreUser):
+class IndexWriter(StoreUser, kw_only=True):
     """Thread-safe; methods block on the disk. `lease` keeps what they write."""
 
     def write_manifest(

@@ -21,8 +21,9 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import BinaryIO, Self
 
+from msgspec import Struct
+
 from sampan.errors import Cancelled, DataLoss
-from sampan.lib.dataclass import dataclass
 from sampan.lib.tar.reader import CHUNK, Bytes, Readable
 from sampan.oci.digest import Digest
 from sampan.store.content import ContentBlob, ContentStore
@@ -36,8 +37,7 @@ _BATCH_BYTES = 1 << 20
 _BATCH_S = 0.02
 
 
-@dataclass(frozen=True, slots=True)
-class IngestedLayer:
+class IngestedLayer(Struct, frozen=True):
     """The blob is in the content store; the stage waits for `commit_stage` or `drop_stage`."""
 
     digest: Digest

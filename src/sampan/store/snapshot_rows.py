@@ -8,8 +8,9 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import NewType
 
+from msgspec import Struct
+
 from sampan.errors import AlreadyExists, NotFound
-from sampan.lib.dataclass import dataclass
 from sampan.lib.go import gotime
 from sampan.oci.digest import ChainId
 from sampan.store.disk import measure_files
@@ -28,16 +29,14 @@ _CHAIN = (
 )
 
 
-@dataclass(frozen=True, slots=True)
-class Usage:
+class Usage(Struct, frozen=True):
     """The apparent size of a layer's own files, each inode once, and their number."""
 
     size_bytes: int
     inodes: int
 
 
-@dataclass(frozen=True, slots=True)
-class Snapshot:
+class Snapshot(Struct, frozen=True):
     key: SnapshotKey
     parent: SnapshotKey | None
     committed: bool

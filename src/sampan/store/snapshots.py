@@ -26,8 +26,9 @@ from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 
+from msgspec import Struct
+
 from sampan.errors import Conflict
-from sampan.lib.dataclass import dataclass
 from sampan.lib.go import gotime
 from sampan.lib.log import fields
 from sampan.linux.idmap import IdMap
@@ -63,16 +64,14 @@ _DEAD = "dead-"
 _MARK = "work/incompat/volatile"
 
 
-@dataclass(frozen=True, slots=True)
-class LayerStage:
+class LayerStage(Struct, frozen=True):
     """An empty directory to extract a layer into; no snapshot yet."""
 
     key: SnapshotKey
     path: Path
 
 
-@dataclass(frozen=True, slots=True)
-class StagedLayer:
+class StagedLayer(Struct, frozen=True):
     """A filled stage and the place it is to take. `usage` spares a walk if it is known."""
 
     stage: LayerStage
@@ -81,8 +80,7 @@ class StagedLayer:
     usage: Usage | None = None
 
 
-@dataclass(frozen=True, slots=True)
-class ShiftedView:
+class ShiftedView(Struct, frozen=True):
     """A second mount of all snapshots, with the owners of a user namespace."""
 
     root: Path

@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import TypedDict
 
 from sampan.lib.concurrency.workers import Workers
-from sampan.lib.dataclass import dataclass
+from sampan.lib.structs import Collaborator
 from sampan.store.content import ContentStore
 from sampan.store.images import ImageStore
 from sampan.store.leases import Leases
@@ -25,8 +25,7 @@ class Stores(TypedDict):
     workers: Workers
 
 
-@dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class StoreUser:
+class StoreUser(Collaborator, kw_only=True):
     """The base of those classes. The stores block on the disk; `workers` wait for them."""
 
     content: ContentStore
@@ -48,8 +47,7 @@ class StoreUser:
         )
 
 
-@dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class Storage(StoreUser):
+class Storage(StoreUser, kw_only=True):
     database: Database
 
     def documents(self, kind: str) -> Documents:

@@ -9,8 +9,9 @@ name and digest is kept as long as its images have no newer one.
 import sqlite3
 from collections.abc import Iterable, Iterator, Mapping
 
+from msgspec import Struct
+
 from sampan.errors import InvalidArgument, NotFound, Unsupported
-from sampan.lib.dataclass import dataclass
 from sampan.oci import mediatypes
 from sampan.oci.descriptor import Descriptor
 from sampan.oci.digest import Digest
@@ -32,16 +33,14 @@ FORGET_UNNAMED = (
 )
 
 
-@dataclass(frozen=True, slots=True)
-class TopMember:
+class TopMember(Struct, frozen=True):
     """One manifest of a top, and the image that it describes."""
 
     manifest: Digest
     image: Digest
 
 
-@dataclass(frozen=True, slots=True)
-class _Links:
+class _Links(Struct, frozen=True):
     documents: tuple[Digest, ...] = ()
     blobs: tuple[Digest, ...] = ()
 

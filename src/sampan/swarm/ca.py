@@ -17,9 +17,9 @@ from cryptography.exceptions import InvalidSignature
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
+from msgspec import Struct
 
 from sampan.errors import InvalidArgument
-from sampan.lib.dataclass import dataclass
 
 ROOT_LIFE = timedelta(days=20 * 365)
 CLOCK_SKEW = timedelta(hours=1)
@@ -33,8 +33,7 @@ class BadRequest(InvalidArgument):
     """A certificate request that isn't one."""
 
 
-@dataclass(frozen=True, slots=True)
-class NodeSubject:
+class NodeSubject(Struct, frozen=True):
     """The node, role and cluster that a certificate names."""
 
     node_id: str
@@ -42,8 +41,7 @@ class NodeSubject:
     cluster_id: str
 
 
-@dataclass(frozen=True, slots=True)
-class KeyPair:
+class KeyPair(Struct, frozen=True):
     """A certificate and its key as PEM. A node's `certificate` may be followed by intermediates."""
 
     certificate: bytes

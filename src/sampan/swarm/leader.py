@@ -19,9 +19,10 @@ from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from typing import Protocol
 
+from msgspec import Struct
+
 from sampan.errors import SampanError
 from sampan.lib.concurrency.clock import NANOS
-from sampan.lib.dataclass import dataclass
 from sampan.lib.log import fields
 from sampan.swarm.etcd.client import EtcdRefused, EtcdSilent
 from sampan.swarm.etcd.members import EtcdStatus, Roster
@@ -39,8 +40,7 @@ class SwarmComponent(Protocol):
         """Work until cancelled. A component that raises is logged and started again."""
 
 
-@dataclass(frozen=True, slots=True)
-class Routine:
+class Routine(Struct, frozen=True):
     """A function as a component; `name` is for the log."""
 
     name: str

@@ -12,11 +12,11 @@ from msgspec.structs import replace
 
 from sampan.errors import InvalidArgument
 from sampan.lib.concurrency.clock import NANOS
+from sampan.lib.cron import CronSchedule, parse_schedule
 from sampan.lib.go.goduration import parse_duration_ns
 from sampan.lib.labels import HEALTH_ON_FAILURE
 from sampan.swarm.orchestrator.policies import get_replicas, list_networks
 from sampan.swarm.orchestrator.scaling import Scaling
-from sampan.swarm.schedules import CronSchedule, parse_schedule
 from sampan.wire.services import PortConfig, ReplicatedMode, ServiceSpec
 
 PREFIX = "org.sampan."

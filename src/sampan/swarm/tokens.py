@@ -12,8 +12,9 @@ import hashlib
 import hmac
 import secrets
 
+from msgspec import Struct
+
 from sampan.errors import InvalidArgument
-from sampan.lib.dataclass import dataclass
 from sampan.swarm.model import ALPHABET, encode_base36
 
 PREFIX = "SWMTKN-1"
@@ -27,8 +28,7 @@ class BadJoinToken(InvalidArgument):
         super().__init__("invalid join token")
 
 
-@dataclass(frozen=True, slots=True)
-class JoinToken:
+class JoinToken(Struct, frozen=True):
     """The two parts of a join token."""
 
     ca_digest: str

@@ -7,10 +7,10 @@ it, on the node where the task's predecessor had it. `yes` waits for a node that
 goes on with the newest copy that another node has.
 """
 
+from msgspec import Struct
 from msgspec.structs import replace
 
 from sampan.errors import InvalidArgument
-from sampan.lib.dataclass import dataclass
 from sampan.swarm.agent.templates import MARK, Expander
 from sampan.swarm.control.refusals import Refused
 from sampan.swarm.model import Node, Task, Volume
@@ -27,8 +27,7 @@ _NOT_LASTING = (".Node.", ".Task.ID", ".Task.Name")
 _NOWHERE = Node(id="", spec=NodeSpec())
 
 
-@dataclass(frozen=True, slots=True)
-class VolumeLocation:
+class VolumeLocation(Struct, frozen=True):
     """The node that has a volume; "" if none yet. `mark` names a copy there that must replace the
     unreachable volume. `why` says why the volume can't be had now.
     """

@@ -7,7 +7,7 @@ addresses that nobody asked for).
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from sampan.lib.dataclass import dataclass
+from msgspec import Struct
 
 Json = dict[str, Any]  # an object of the API, passed on as it is
 
@@ -56,8 +56,7 @@ def render_volume(volume: Json) -> Json:
     }
 
 
-@dataclass(frozen=True, slots=True)
-class IdTranslation:
+class IdTranslation(Struct, frozen=True):
     """The new ids of containers and the names of networks, by the old engine's ids."""
 
     containers: Mapping[str, str]

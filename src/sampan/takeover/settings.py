@@ -11,9 +11,10 @@ from collections.abc import Mapping
 from contextlib import suppress
 from pathlib import Path
 
+from msgspec import Struct
+
 from sampan.errors import InvalidArgument
 from sampan.lib.atomicfile import write_atomic
-from sampan.lib.dataclass import dataclass
 from sampan.lib.textfile import decode_object
 
 # Two engines can't share them, or they say how dockerd keeps its own.
@@ -44,8 +45,7 @@ class RefusedSettings(InvalidArgument):
         )
 
 
-@dataclass(frozen=True, slots=True)
-class Settings:
+class Settings(Struct, frozen=True):
     """The planned daemon.json (`text`, empty for none), and a line about it for the user."""
 
     text: str

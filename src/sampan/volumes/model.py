@@ -4,8 +4,9 @@ import re
 from collections.abc import Mapping
 from pathlib import Path
 
+from msgspec import Struct, field
+
 from sampan.errors import InvalidArgument, NotFound
-from sampan.lib.dataclass import dataclass, field
 
 ANONYMOUS_LABEL = "com.docker.volume.anonymous"
 
@@ -13,8 +14,7 @@ MAX_NAME = 255  # it names a directory
 _NAME = re.compile(r"[a-zA-Z0-9][a-zA-Z0-9_.-]+")
 
 
-@dataclass(frozen=True, slots=True)
-class LocalVolume:
+class LocalVolume(Struct, frozen=True):
     """`mountpoint` is where the data lies on the host; `options` are the local driver's."""
 
     name: str

@@ -16,10 +16,11 @@ from contextlib import suppress
 from operator import attrgetter
 from pathlib import Path
 
+from msgspec import Struct
+
 from sampan.errors import Conflict, InvalidArgument, NotFound
 from sampan.lib.atomicfile import fsync_dir
 from sampan.lib.concurrency.thread_streams import BlockingSink, BlockingSource
-from sampan.lib.dataclass import dataclass
 from sampan.lib.go import gotime
 from sampan.lib.tar.reader import TarReader
 from sampan.linux import libc
@@ -36,8 +37,7 @@ _NAME = re.compile(r"[a-zA-Z0-9][a-zA-Z0-9_.-]{0,127}")
 _COPIED = attrgetter("st_mode", "st_uid", "st_gid", "st_mtime_ns")
 
 
-@dataclass(frozen=True, slots=True)
-class VolumeSnapshot:
+class VolumeSnapshot(Struct, frozen=True):
     name: str
     taken_ns: int
     folder: Path

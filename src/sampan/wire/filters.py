@@ -7,8 +7,9 @@ import json
 import re
 from collections.abc import Mapping, Sequence
 
+from msgspec import Struct, field
+
 from sampan.errors import InvalidArgument
-from sampan.lib.dataclass import dataclass, field
 
 _TRUE_OR_FALSE = frozenset({"dangling", "is-automated", "is-official"})
 
@@ -24,8 +25,7 @@ class InvalidFilter(InvalidArgument):
         super().__init__(f"invalid filter '{what}'{known}" if what else "invalid filter")
 
 
-@dataclass(frozen=True, slots=True)
-class Filters:
+class Filters(Struct, frozen=True):
     """Parsed filters: key -> values in the order given."""
 
     values: Mapping[str, tuple[str, ...]] = field(default_factory=dict)

@@ -14,6 +14,7 @@ from io import BytesIO
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
 from integration.containers.waiting import eventually
 from integration.harness import busybox_rootfs
@@ -29,7 +30,6 @@ from sampan.engine.containers.run.pause import Pauser
 from sampan.engine.containers.run.rename import Renamer
 from sampan.engine.containers.run.wait import Waiter
 from sampan.lib.concurrency.workers import Workers
-from sampan.lib.dataclass import replace
 from sampan.oci import image_config
 from sampan.oci.digest import chain_ids
 from sampan.oci.image_config import ImageRunConfig, ImageSpec, RootFS

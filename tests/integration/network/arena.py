@@ -8,9 +8,10 @@ import subprocess
 from contextlib import contextmanager, suppress
 from ipaddress import ip_address, ip_interface
 
+from msgspec.structs import replace
+
 from integration.harness import PATIENCE
 from programs import program
-from sampan.lib.dataclass import replace
 from sampan.linux import libc, namespaces
 from sampan.linux.net import rtmessages, rtroutes
 from sampan.linux.net.netlink import Netlink

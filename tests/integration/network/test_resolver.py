@@ -6,9 +6,9 @@ import socket
 import struct
 
 import pytest
+from msgspec.structs import replace
 
 from integration.network.arena import NAME_SERVER, UDP, make_query, parse_answer, run_tool
-from sampan.lib.dataclass import replace
 from sampan.network.names import dns, dns_server
 from sampan.network.slots import SocketSlots
 

@@ -3,10 +3,10 @@
 import errno
 
 import pytest
+from msgspec.structs import replace
 
 from integration.network.arena import HTTP, list_rules, run_tool
 from sampan.errors import AlreadyExists, Denied, Internal, InvalidArgument
-from sampan.lib.dataclass import replace
 from sampan.linux.net import rtmessages
 from sampan.linux.net.netlink import Netlink
 from sampan.linux.net.nftwin import NftTwin

@@ -4,9 +4,10 @@ import asyncio
 import os
 import signal
 
+from msgspec.structs import replace
+
 from integration.containers.waiting import eventually
 from integration.runtime.conftest import children_of, converse, finish, kill, signal_monitor
-from sampan.lib.dataclass import replace
 from sampan.linux import scopes
 
 

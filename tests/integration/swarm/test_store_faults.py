@@ -11,11 +11,11 @@ import signal
 
 import msgspec
 import pytest
+from msgspec.structs import replace
 
 from integration.swarm.membership import config
 from sampan.errors import SampanError
 from sampan.lib.concurrency.workers import Workers
-from sampan.lib.dataclass import replace
 from sampan.swarm import model
 from sampan.swarm.etcd.backups import Backups, restore
 from sampan.swarm.store.interface import Create, NoQuorum, OutOfDate, Update

@@ -1,27 +1,25 @@
 """The solver: once per vertex, cache before work, progress in order."""
 
 import asyncio
-from dataclasses import dataclass
 
 import pytest
+from msgspec import Struct
+from msgspec.structs import replace
 
 from sampan.builder import progress
 from sampan.builder.cache.keys import make_cache_key
 from sampan.builder.graph import Vertex
 from sampan.builder.solver import Solver
 from sampan.errors import NotFound
-from sampan.lib.dataclass import replace
 
 NEVER = progress.Reason(progress.Changed.NEVER_CACHED)
 
 
-@dataclass(frozen=True)
-class Made:
+class Made(Struct, frozen=True):
     identity: str
 
 
-@dataclass(eq=False)
-class FakeOp:
+class FakeOp(Struct, eq=False):
     name: str
     failure: Exception | None = None
     cached: bool = True

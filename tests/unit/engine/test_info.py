@@ -2,8 +2,9 @@
 
 from pathlib import Path
 
+from msgspec.structs import replace
+
 from sampan.engine.info import EngineFacts, SystemInfo, Tally, backing_filesystem, read_machine_info
-from sampan.lib.dataclass import replace
 from sampan.wire import codec
 
 FACTS = EngineFacts(

@@ -19,6 +19,7 @@ from urllib.parse import urlencode
 
 from aiohttp import web
 from argon2 import PasswordHasher
+from msgspec.structs import replace
 from sqlalchemy import Connection, insert, update
 
 from sampan.hub.config import HubConfig
@@ -30,7 +31,6 @@ from sampan.hub.v2 import repositories
 from sampan.hub.v2.access import AllowAll
 from sampan.hub.wiring import Hub
 from sampan.lib.concurrency.workers import Workers
-from sampan.lib.dataclass import replace
 from unit.hub.servers import Service
 
 LEASE_S = 3600

@@ -4,8 +4,8 @@ import socket
 import struct
 
 import pytest
+from msgspec.structs import replace
 
-from sampan.lib.dataclass import replace
 from sampan.logs.journald import make_settings
 from unit.logs.receivers import FACTS, receive
 

@@ -1,9 +1,9 @@
 from ipaddress import ip_address, ip_network
 
 import pytest
+from msgspec.structs import replace
 
 from sampan.errors import NotFound
-from sampan.lib.dataclass import replace
 from sampan.network.ipam import (
     REST_S,
     AddressInUse,

@@ -1,7 +1,7 @@
 import pytest
+from msgspec.structs import replace
 
 from sampan.errors import InvalidArgument, Unsupported
-from sampan.lib.dataclass import replace
 from sampan.network.bridge.device import describe_bridge_rules
 from sampan.network.model import (
     OPTION_ADVERTISE,

@@ -1,9 +1,9 @@
 from ipaddress import ip_network
 
 import pytest
+from msgspec.structs import replace
 
 from sampan.errors import Denied, Internal, InvalidArgument, NotFound, Unavailable
-from sampan.lib.dataclass import replace
 from sampan.network.bridge.device import list_gateway_addresses
 from sampan.network.endpoints import (
     check_request,

@@ -19,13 +19,13 @@ import re
 from collections.abc import Callable
 
 import msgspec
+from msgspec.structs import replace
 
 from sampan.builder.cache.document import CacheDocument, ExportedStep
 from sampan.builder.cache.imports import LayerBlobs
 from sampan.builder.cache.keys import CacheKey
 from sampan.builder.exporters import StepRecord, compose_spec
 from sampan.builder.results import ImageState
-from sampan.lib.dataclass import replace
 from sampan.lib.go import gotime
 from sampan.oci import image_config
 from sampan.oci.descriptor import Descriptor

@@ -12,13 +12,13 @@ from collections.abc import Sequence
 from typing import Protocol
 
 import msgspec
+from msgspec import Struct
 
 from sampan.builder.cache.document import BadCacheDocument, CacheDocument, ExportedStep
 from sampan.builder.cache.keys import CacheKey, StepPlace
 from sampan.builder.cache.records import CacheView, SolvedStep
 from sampan.builder.results import ImageState, VertexResult
 from sampan.errors import SampanError
-from sampan.lib.dataclass import dataclass
 from sampan.oci import image_config
 from sampan.oci.descriptor import Descriptor
 from sampan.oci.digest import Digest
@@ -57,8 +57,7 @@ class ImportedCache(Protocol):
         """Find the step whose layer has the key `apart`, which ignores the base's config."""
 
 
-@dataclass(frozen=True, slots=True)
-class DocumentCache:
+class DocumentCache(Struct, frozen=True):
     """One cache document, and the origin of its layers."""
 
     document: CacheDocument
@@ -72,8 +71,7 @@ class DocumentCache:
         return next((step for step in self.document.steps if step.apart == apart), None)
 
 
-@dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class CacheWithImports(CacheView):
+class CacheWithImports(CacheView, kw_only=True):
     """See records.StepCache. Looks into `cache` first, then into `imports`."""
 
     imports: Sequence[ImportedCache]

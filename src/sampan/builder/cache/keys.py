@@ -16,9 +16,9 @@ import hashlib
 from collections.abc import Mapping, Sequence
 
 import msgspec
+from msgspec import field
 
 from sampan.builder.exporters import StepRecord
-from sampan.lib.dataclass import dataclass, field
 
 KEPT_FILES = 2000  # more are told apart by folder only
 _SHOWN = 120  # characters of a value
@@ -37,8 +37,7 @@ class KeyParts(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
     settings: dict[str, str] = {}
 
 
-@dataclass(frozen=True, slots=True)
-class CacheKey:
+class CacheKey(msgspec.Struct, frozen=True):
     """Identifies the inputs of a step.
 
     `digest` covers everything. `apart` leaves out the base image or all but its layers, so that
@@ -52,8 +51,7 @@ class CacheKey:
     record: StepRecord | None = None
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class StepPlace:
+class StepPlace(msgspec.Struct, frozen=True, kw_only=True):
     """The place of a vertex in its Dockerfile, by which its last build is found.
 
     `build` tells different projects apart; `arguments` are the build arguments that the instruction

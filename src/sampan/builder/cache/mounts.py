@@ -26,7 +26,6 @@ from sampan.builder.dockerfile.run_mounts import Sharing
 from sampan.lib.atomicfile import write_atomic
 from sampan.lib.concurrency.cleanup import run_shielded
 from sampan.lib.concurrency.workers import Workers
-from sampan.lib.dataclass import dataclass
 from sampan.store.disk import measure_allocated
 
 _RECORD = "record.json"
@@ -41,8 +40,7 @@ class _Record(msgspec.Struct, frozen=True):
     created_ns: int
 
 
-@dataclass(frozen=True, slots=True)
-class CacheFolder:
+class CacheFolder(msgspec.Struct, frozen=True):
     """A cache mount with all its copies, or a context's copy. `id` is the client's name for it."""
 
     key: str
@@ -53,8 +51,7 @@ class CacheFolder:
     in_use: bool
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class CacheWish:
+class CacheWish(msgspec.Struct, frozen=True, kw_only=True):
     """The cache that a step asks for. `origin` identifies its initial content; owner and mode count
     when it is made.
     """

@@ -29,7 +29,6 @@ from sampan.builder.progress import Reason
 from sampan.builder.results import ImageState, VertexResult
 from sampan.errors import InvalidArgument, NotFound
 from sampan.lib.concurrency.workers import Workers
-from sampan.lib.dataclass import dataclass
 from sampan.lib.go import gotime
 from sampan.oci.digest import Digest
 from sampan.store.image_records import LocalLayer, top_layer
@@ -50,8 +49,7 @@ class CachedStep(msgspec.Struct, frozen=True, kw_only=True):
     before: StepInputs
 
 
-@dataclass(frozen=True, slots=True)
-class SolvedStep:
+class SolvedStep(msgspec.Struct, frozen=True):
     """A step of this build with its result."""
 
     key: CacheKey
@@ -341,8 +339,7 @@ def _decode(body: bytes) -> CachedStep | None:
         return None
 
 
-@dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class CacheView(StoreUser):
+class CacheView(StoreUser, kw_only=True):
     """The base of caches that change only what another one finds."""
 
     cache: StepCache
@@ -360,8 +357,7 @@ class CacheView(StoreUser):
         return self.cache.running()
 
 
-@dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class CacheFrom(CacheView):
+class CacheFrom(CacheView, kw_only=True):
     """The cache as `--cache-from` narrows it: only steps of the images named, or of their parents.
 
     Images that are named but not here are passed over; if none is left, nothing is found.

@@ -7,11 +7,12 @@ import hashlib
 from collections.abc import Mapping, Sequence
 from contextlib import AbstractContextManager
 
+from msgspec.structs import replace
+
 from sampan.builder.cache.keys import CacheKey, StepPlace
 from sampan.builder.cache.records import SolvedStep, StepCache
 from sampan.builder.progress import Reason
 from sampan.builder.results import VertexResult
-from sampan.lib.dataclass import replace
 from sampan.store.image_records import LocalLayer
 
 SPACE_ARGUMENT = "BUILDKIT_CACHE_MOUNT_NS"

@@ -4,20 +4,19 @@ Every instruction carries `text` (as written, continuations joined: what progres
 source range. `ProgramLine` is what RUN, CMD, ENTRYPOINT and health checks share.
 """
 
+from msgspec import Struct
+
 from sampan.builder.dockerfile.lexer import Heredoc
 from sampan.builder.dockerfile.run_mounts import MountFields
 from sampan.builder.dockerfile.source import SourceRange
-from sampan.lib.dataclass import dataclass
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Instruction:
+class Instruction(Struct, frozen=True, kw_only=True):
     text: str
     where: SourceRange
 
 
-@dataclass(frozen=True, slots=True)
-class ProgramLine:
+class ProgramLine(Struct, frozen=True):
     """Exec form: `words` are the arguments. Shell form: one word, the text for the shell."""
 
     words: tuple[str, ...]
@@ -30,35 +29,30 @@ class ProgramLine:
         return [*shell, *self.words] if self.words else [*shell, ""]
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class From(Instruction):
+class From(Instruction, frozen=True, kw_only=True):
     base: str
     platform: str = ""
     stage_name: str = ""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Arg(Instruction):
+class Arg(Instruction, frozen=True, kw_only=True):
     """`names`: (name, default or None)."""
 
     names: tuple[tuple[str, str | None], ...]
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Env(Instruction):
+class Env(Instruction, frozen=True, kw_only=True):
     pairs: tuple[tuple[str, str], ...]
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Label(Instruction):
+class Label(Instruction, frozen=True, kw_only=True):
     """`literal`: from the client's own request, not expanded."""
 
     pairs: tuple[tuple[str, str], ...]
     literal: bool = False
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class RunInstruction(Instruction):
+class RunInstruction(Instruction, frozen=True, kw_only=True):
     """`network`, `security` and `devices` may ask for more than a build is allowed."""
 
     command: ProgramLine
@@ -69,8 +63,7 @@ class RunInstruction(Instruction):
     devices: tuple[str, ...] = ()
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class CopyInstruction(Instruction):
+class CopyInstruction(Instruction, frozen=True, kw_only=True):
     """COPY and, with `is_add`, ADD. `from_stage` is a stage's name or number, or an image.
 
     `unpack` is None when nothing was said: local archives are unpacked, downloads are not.
@@ -95,53 +88,43 @@ class CopyInstruction(Instruction):
         return "ADD" if self.is_add else "COPY"
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Cmd(Instruction):
+class Cmd(Instruction, frozen=True, kw_only=True):
     command: ProgramLine
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Entrypoint(Instruction):
+class Entrypoint(Instruction, frozen=True, kw_only=True):
     command: ProgramLine
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Maintainer(Instruction):
+class Maintainer(Instruction, frozen=True, kw_only=True):
     author: str
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Expose(Instruction):
+class Expose(Instruction, frozen=True, kw_only=True):
     ports: tuple[str, ...]
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class VolumeInstruction(Instruction):
+class VolumeInstruction(Instruction, frozen=True, kw_only=True):
     paths: tuple[str, ...]
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class UserInstruction(Instruction):
+class UserInstruction(Instruction, frozen=True, kw_only=True):
     user: str
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Workdir(Instruction):
+class Workdir(Instruction, frozen=True, kw_only=True):
     path: str
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class StopSignal(Instruction):
+class StopSignal(Instruction, frozen=True, kw_only=True):
     signal: str
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Shell(Instruction):
+class Shell(Instruction, frozen=True, kw_only=True):
     words: tuple[str, ...]
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class HealthCheck(Instruction):
+class HealthCheck(Instruction, frozen=True, kw_only=True):
     """`command` is None for HEALTHCHECK NONE. Durations are nanoseconds, 0 means default."""
 
     command: ProgramLine | None
@@ -152,8 +135,7 @@ class HealthCheck(Instruction):
     retries: int = 0
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class OnBuild(Instruction):
+class OnBuild(Instruction, frozen=True, kw_only=True):
     """`expression` is kept as written and parsed when it triggers."""
 
     expression: str

@@ -17,8 +17,9 @@ import re
 from collections.abc import Iterator
 from itertools import islice
 
+from msgspec import Struct
+
 from sampan.builder.dockerfile.source import DockerfileSyntax, SourceRange
-from sampan.lib.dataclass import dataclass
 
 _DIRECTIVE = re.compile(r"#\s*([a-zA-Z][a-zA-Z0-9]*)\s*=\s*(.+?)\s*")
 _HEREDOC = re.compile(r"(\d*)<<(-?)([^<\s].*)")
@@ -28,8 +29,7 @@ _LINE_LIMIT = 65535  # bytes, as the reference parser's
 _DIRECTIVES = frozenset({"escape", "syntax", "check"})
 
 
-@dataclass(frozen=True, slots=True)
-class Heredoc:
+class Heredoc(Struct, frozen=True):
     """`<<NAME`: `expand` is false when NAME was quoted; `word` is the opening word as written."""
 
     name: str
@@ -38,8 +38,7 @@ class Heredoc:
     expand: bool
 
 
-@dataclass(frozen=True, slots=True)
-class LogicalLine:
+class LogicalLine(Struct, frozen=True):
     """One instruction; `comment` stands right above it."""
 
     text: str
@@ -48,8 +47,7 @@ class LogicalLine:
     comment: str = ""
 
 
-@dataclass(frozen=True, slots=True)
-class Lexed:
+class Lexed(Struct, frozen=True):
     """`gaps` are the last lines of instructions that have empty lines inside."""
 
     lines: tuple[LogicalLine, ...]

@@ -16,6 +16,8 @@ from collections import Counter
 from collections.abc import Callable, Iterator, Mapping
 from functools import lru_cache
 
+from msgspec import Struct
+
 from sampan.builder.dockerfile import instructions as kinds
 from sampan.builder.dockerfile.bases import (
     PLATFORM_ARGUMENTS,
@@ -30,7 +32,6 @@ from sampan.builder.dockerfile.source import SourceRange
 from sampan.builder.dockerfile.stages import Dockerfile, DockerfileStage
 from sampan.builder.dockerfile.undefined import EnvironmentOf, find_by_values
 from sampan.errors import InvalidArgument
-from sampan.lib.dataclass import dataclass
 
 Excluded = Callable[[str], bool]
 
@@ -60,15 +61,13 @@ _CONSTANT_PLATFORM = re.compile(r"[^$]+")
 _ANYTHING = "\0"  # a path that only patterns for everything match
 
 
-@dataclass(frozen=True, slots=True)
-class LintWarning:
+class LintWarning(Struct, frozen=True):
     rule: LintRule
     message: str
     where: SourceRange
 
 
-@dataclass(frozen=True, slots=True)
-class Linted:
+class Linted(Struct, frozen=True):
     """`is_error`: the file says that warnings fail its build."""
 
     warnings: tuple[LintWarning, ...]

@@ -17,17 +17,17 @@ import json
 import re
 from collections.abc import Callable
 
+from msgspec import Struct
+
 from sampan.builder.dockerfile.lexer import Heredoc, LogicalLine, split_words, take_flags
 from sampan.builder.dockerfile.source import DockerfileSyntax, SourceRange
-from sampan.lib.dataclass import dataclass
 
 _UNREADABLE = re.compile("[\ud800-\udfff]")  # how bytes that aren't UTF-8 were read
 _COPIES = re.compile(r"(?i)(?:COPY|ADD)\s")
 _RUNS = re.compile(r"(?i)(?:ONBUILD|RUN|SHELL)\s")
 
 
-@dataclass(frozen=True, slots=True)
-class ParsedLine:
+class ParsedLine(Struct, frozen=True):
     """`text` is the instruction as written, continuations joined; `rest` follows the flags."""
 
     keyword: str
@@ -83,8 +83,7 @@ def _repair_unicode(line: LogicalLine) -> str:
     return _UNREADABLE.sub("\ufffd", line.text)
 
 
-@dataclass(frozen=True, slots=True)
-class _Arguments:
+class _Arguments(Struct, frozen=True):
     keyword: str
     rest: str
     escape: str

@@ -10,8 +10,9 @@ violation (with braces for the facts), and whether it is experimental. Pure.
 import re
 from enum import Enum
 
+from msgspec import Struct
+
 from sampan.errors import InvalidArgument
-from sampan.lib.dataclass import dataclass
 
 
 class LintRule(Enum):
@@ -143,8 +144,7 @@ class BadCheck(InvalidArgument):
         super().__init__(f"invalid check option {text!r}")
 
 
-@dataclass(frozen=True, slots=True)
-class RuleChoice:
+class RuleChoice(Struct, frozen=True):
     skipped: frozenset[str] = frozenset()
     experimental: frozenset[str] = frozenset()
     is_error: bool = False

@@ -12,8 +12,10 @@ import re
 from collections.abc import Callable, Sequence
 from enum import StrEnum
 
+from msgspec import Struct
+from msgspec.structs import replace
+
 from sampan.errors import InvalidArgument
-from sampan.lib.dataclass import dataclass, replace
 from sampan.lib.go.gobool import BOOLEANS
 from sampan.lib.units import parse_size_bytes
 
@@ -40,8 +42,7 @@ class BadMount(InvalidArgument):
     pass
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class RunMount:
+class RunMount(Struct, frozen=True, kw_only=True):
     """One checked mount. `source_name` is a stage, a named context or an image; `mode`, `uid` and
     `gid` are None if not given.
     """
@@ -61,8 +62,7 @@ class RunMount:
     env: str = ""
 
 
-@dataclass(frozen=True, slots=True)
-class MountFields:
+class MountFields(Struct, frozen=True):
     """A mount as written; `source` and `kind` may hold variables, `source_name` may not."""
 
     fields: tuple[str, ...]

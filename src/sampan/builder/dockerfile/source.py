@@ -5,12 +5,12 @@ The wording follows the classic builder: a text that can't be split into instruc
 line N: ...". Both carry the range, so that a client may underline it.
 """
 
+from msgspec import Struct
+
 from sampan.errors import InvalidArgument
-from sampan.lib.dataclass import dataclass
 
 
-@dataclass(frozen=True, slots=True)
-class SourceRange:
+class SourceRange(Struct, frozen=True):
     """Physical lines, counted from 1, both ends included."""
 
     first_line: int

@@ -4,17 +4,17 @@ from bisect import bisect_left
 from collections.abc import Mapping, Sequence
 from functools import lru_cache
 
+from msgspec import Struct, field
+
 from sampan.builder.dockerfile import instructions as kinds
 from sampan.builder.dockerfile.decode import decode
 from sampan.builder.dockerfile.lexer import LogicalLine, lex
 from sampan.builder.dockerfile.parser import ParsedLine, parse_line
 from sampan.builder.dockerfile.source import BadInstruction, DockerfileSyntax, SourceRange
 from sampan.errors import InvalidArgument
-from sampan.lib.dataclass import dataclass, field
 
 
-@dataclass(frozen=True, slots=True)
-class DockerfileStage:
+class DockerfileStage(Struct, frozen=True):
     """`name` is lower case, empty when not given."""
 
     index: int
@@ -26,8 +26,7 @@ class DockerfileStage:
         return self.base.stage_name
 
 
-@dataclass(frozen=True, slots=True, eq=False)
-class Dockerfile:
+class Dockerfile(Struct, frozen=True, eq=False):
     """A parsed file. `nodes` are its lines before they became instructions; `gaps` are the ends of
     instructions with empty lines inside; `named` has the indexes of stages by name.
     """

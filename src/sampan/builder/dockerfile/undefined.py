@@ -8,13 +8,14 @@ nobody knows nothing can be said, nor of the stages on top of it. Pure.
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
 
+from msgspec import Struct, field
+
 from sampan.builder.dockerfile import instructions as kinds
 from sampan.builder.dockerfile.expand import WatchedVariables, expand, expand_body
 from sampan.builder.dockerfile.rules import LintRule
 from sampan.builder.dockerfile.source import SourceRange
 from sampan.builder.dockerfile.stages import Dockerfile, DockerfileStage
 from sampan.errors import InvalidArgument
-from sampan.lib.dataclass import dataclass, field
 
 # Of a base image by its name as written; None: not known.
 EnvironmentOf = Callable[[str], Mapping[str, str] | None]
@@ -22,14 +23,12 @@ Found = tuple[LintRule, SourceRange, tuple[str, ...]]
 Arguments = Mapping[str, str | None]
 
 
-@dataclass(frozen=True, slots=True)
-class _Arguments:
+class _Arguments(Struct, frozen=True):
     given: Arguments
     defaults: Arguments
 
 
-@dataclass(slots=True)
-class _Scope:
+class _Scope(Struct):
     """`declared` are the ARGs, those without a value included."""
 
     values: dict[str, str]

@@ -24,13 +24,14 @@ from functools import partial
 from pathlib import Path
 
 import msgspec
+from msgspec import field
 
 from sampan.builder.cache.mounts import CacheFolder
 from sampan.builder.files.context import ContextTree, SpooledFile
 from sampan.lib.atomicfile import write_atomic
 from sampan.lib.concurrency.cleanup import run_shielded
 from sampan.lib.concurrency.workers import Workers
-from sampan.lib.dataclass import dataclass, field
+from sampan.lib.structs import Collaborator
 from sampan.lib.tar.reader import TarEntry, TarKind
 from sampan.linux.libc import punch_hole
 
@@ -112,8 +113,7 @@ class _Index(msgspec.Struct, frozen=True, array_like=True):
 Selections = dict[str, list[bytes]]  # announcements, in order
 
 
-@dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class ContextCopy:
+class ContextCopy(Collaborator, kw_only=True):
     """The copy of one directory: `files` by their announcements, and `end`, where new contents go.
     Close it when nothing reads from it any more.
     """

@@ -16,12 +16,12 @@ import os
 from pathlib import Path
 
 import msgspec
+from msgspec import Struct, field
 
 from sampan.builder.files.context import ContextTree, SpooledFile
 from sampan.builder.files.context_copies import ContextCopy, CopiedFile
 from sampan.errors import InvalidArgument
 from sampan.lib.atomicfile import write_all
-from sampan.lib.dataclass import dataclass, field
 from sampan.lib.tar.reader import TarEntry, TarKind
 from sampan.store.trees.members import strict_parts
 
@@ -34,8 +34,7 @@ class UnknownFile(InvalidArgument):
         super().__init__(f"content of file {index} was not asked for")
 
 
-@dataclass(slots=True)
-class _Incoming:
+class _Incoming(Struct):
     """A file whose content is on its way."""
 
     path: str

@@ -18,11 +18,11 @@ from collections.abc import Callable, Hashable, Iterator
 from pathlib import Path
 
 import msgspec
+from msgspec import Struct
 
 from sampan.builder.files.trees import FileTree, walk
 from sampan.errors import InvalidArgument
 from sampan.lib.atomicfile import write_all
-from sampan.lib.dataclass import dataclass
 from sampan.lib.tar.reader import CHUNK, TarEntry, TarKind, TarReader
 from sampan.store.trees.archive import TreeWriter
 from sampan.store.trees.extractor import BadEntry, Extractor
@@ -41,8 +41,7 @@ class CopyFailed(InvalidArgument):
         super().__init__(f"failed to copy files: {reason}")
 
 
-@dataclass(frozen=True, slots=True)
-class NewFolder:
+class NewFolder(Struct, frozen=True):
     """A folder that is still to be filled with the files below `source` in `tree`."""
 
     tree: FileTree
@@ -86,8 +85,7 @@ class NewFolders:
         return True
 
 
-@dataclass(frozen=True, slots=True)
-class _Filling:
+class _Filling(Struct, frozen=True):
     firsts: dict[Hashable, str]
     archived: set[str]
     extractor: Extractor

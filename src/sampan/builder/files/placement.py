@@ -18,6 +18,7 @@ from functools import partial
 from pathlib import Path
 
 import msgspec
+from msgspec import Struct
 
 from sampan.builder.files.modes import ModeChange
 from sampan.builder.files.new_folders import Change, CopyFailed, NewFolder, NewFolders
@@ -26,7 +27,6 @@ from sampan.builder.files.selection import Selected
 from sampan.builder.files.trees import FileTree, PieceReader
 from sampan.errors import InvalidArgument
 from sampan.lib.atomicfile import write_all
-from sampan.lib.dataclass import dataclass
 from sampan.lib.tar.reader import BLOCK, CorruptTar, TarEntry, TarKind, TarReader
 from sampan.linux.beneath import make_dirs_beneath, resolve_beneath
 from sampan.store.trees.apply import plain_extract
@@ -44,8 +44,7 @@ class ManySources(InvalidArgument):
         )
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class CopyRules:
+class CopyRules(Struct, frozen=True, kw_only=True):
     """`keep_owner` is for --from; `downloads` names files that are no local archives.
 
     Archives are unpacked when `unpack` says so; None is ADD's rule: local ones, not downloads.

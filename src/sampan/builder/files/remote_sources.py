@@ -9,12 +9,13 @@ import time
 from pathlib import Path
 from typing import Protocol
 
+from msgspec import Struct
+
 from sampan.builder.files.directory import DirectoryTree
 from sampan.builder.files.virtual_trees import FlatTree
 from sampan.builder.git_url import GitUrl, parse_git_url
 from sampan.errors import InvalidArgument, SampanError
 from sampan.lib.concurrency.workers import Workers
-from sampan.lib.dataclass import dataclass
 from sampan.lib.tar.reader import TarEntry
 from sampan.lib.web.url_secrets import hide_credentials
 
@@ -31,8 +32,7 @@ class BadChecksum(InvalidArgument):
     pass
 
 
-@dataclass(frozen=True, slots=True)
-class Downloaded:
+class Downloaded(Struct, frozen=True):
     """`name` is the last element of the URL's path, `path` a file that may be moved away."""
 
     path: Path
@@ -51,8 +51,7 @@ class Downloader(Protocol):
         ...
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class CopySources:
+class CopySources(Struct, frozen=True, kw_only=True):
     """The sources that one instruction names; `inline` are here-documents, by name."""
 
     sources: tuple[str, ...]

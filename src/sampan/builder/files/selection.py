@@ -13,12 +13,14 @@ import hashlib
 import re
 from collections.abc import Container, Iterator, Sequence
 
+from msgspec import Struct
+from msgspec.structs import replace
+
 from sampan.builder.dockerfile.glob import make_matcher
 from sampan.builder.dockerfile.ignore import IgnoreRules
 from sampan.builder.files.context import ContextTree
 from sampan.builder.files.trees import FileTree, resolve, walk
 from sampan.errors import InvalidArgument
-from sampan.lib.dataclass import dataclass, replace
 from sampan.lib.tar.reader import TarEntry, TarKind
 from sampan.store.trees.members import clean_parts
 
@@ -36,8 +38,7 @@ class SourceMissing(InvalidArgument):
         )
 
 
-@dataclass(frozen=True, slots=True)
-class Selected:
+class Selected(Struct, frozen=True):
     """One source after expansion: `path` in `tree`, links resolved; `called` is its path as the
     source says it, `name` the last element of that.
 

@@ -7,8 +7,9 @@ inside the tree only: an absolute link starts at its root, ".." stops there.
 from collections.abc import Container, Hashable, Iterable, Iterator
 from typing import Protocol
 
+from msgspec import Struct
+
 from sampan.errors import InvalidArgument
-from sampan.lib.dataclass import dataclass
 from sampan.lib.tar.reader import TarEntry, TarKind
 
 _LINK_LIMIT = 255  # as Go's filepath.EvalSymlinks
@@ -43,8 +44,7 @@ class LinkLoop(InvalidArgument):
         super().__init__(f"too many links: {path}")
 
 
-@dataclass(frozen=True, slots=True)
-class ResolvedEntry:
+class ResolvedEntry(Struct, frozen=True):
     """`path` has all links resolved."""
 
     path: str

@@ -9,17 +9,18 @@ made, or copy from it.
 
 from collections.abc import Callable, Sequence
 
+from msgspec import field
+
 from sampan.builder.graph import Vertex
 from sampan.builder.llb.files import PlannedAction
 from sampan.builder.llb.programs import BadDefinition
-from sampan.lib.dataclass import KW_ONLY, dataclass, field
+from sampan.lib.structs import Collaborator
 from sampan.wire.buildkit.llb import FileAction
 
 Make = Callable[[Sequence[PlannedAction], Sequence[Vertex], str], Vertex]
 
 
-@dataclass(slots=True, eq=False, repr=False)
-class ActionLowering:
+class ActionLowering(Collaborator):
     """Turns file actions into vertices.
 
     `as_state` converts an input to a base image; `make` returns one vertex for a chain of actions.
@@ -27,7 +28,6 @@ class ActionLowering:
 
     actions: Sequence[FileAction]
     inputs: Sequence[Vertex]
-    _: KW_ONLY
     scratch: Vertex
     as_state: Callable[[Vertex], Vertex]
     make: Make

@@ -10,6 +10,9 @@ from collections.abc import Sequence
 from contextlib import AsyncExitStack
 from pathlib import Path
 
+from msgspec import Struct
+from msgspec.structs import replace
+
 from sampan.builder.cache.keys import CacheKey, make_cache_key
 from sampan.builder.dockerfile.ignore import IgnoreRules
 from sampan.builder.exporters import StepRecord
@@ -23,7 +26,7 @@ from sampan.builder.ops.tools import StepTools
 from sampan.builder.progress import Emit
 from sampan.builder.results import ImageState, SourceFiles, VertexResult, require_state
 from sampan.errors import InvalidArgument, Unsupported
-from sampan.lib.dataclass import dataclass, replace
+from sampan.lib.structs import Collaborator
 from sampan.linux.beneath import make_dirs_beneath, resolve_beneath
 from sampan.wire.buildkit.llb import (
     CopyAction,
@@ -44,16 +47,14 @@ class MissingFolder(InvalidArgument):
         super().__init__(f"{doing} {path}: no such file or directory")
 
 
-@dataclass(frozen=True, slots=True)
-class PlannedAction:
+class PlannedAction(Struct, frozen=True):
     """`source` is the number of the vertex input that a copy reads, 0 for none."""
 
     wanted: FileAction
     source: int = 0
 
 
-@dataclass(slots=True, eq=False, repr=False)
-class LlbFileOp:
+class LlbFileOp(Collaborator):
     """Applies file actions to its first input."""
 
     actions: Sequence[PlannedAction]

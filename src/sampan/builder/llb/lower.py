@@ -12,6 +12,8 @@ configuration is no part of LLB: clients give it at the end.
 from collections.abc import Callable, Sequence
 from functools import partial
 
+from msgspec import Struct
+
 from sampan.builder.exporters import StepRecord, store_stack
 from sampan.builder.graph import Operation, Uncached, Vertex
 from sampan.builder.llb.actions import ActionLowering
@@ -36,7 +38,7 @@ from sampan.builder.ops.tools import StepTools
 from sampan.builder.progress import Emit, StepStarted
 from sampan.builder.results import ImageState, VertexResult
 from sampan.errors import Unsupported
-from sampan.lib.dataclass import dataclass
+from sampan.lib.structs import Collaborator
 from sampan.oci.digest import sha256_of
 from sampan.oci.image_config import ImageRunConfig
 from sampan.oci.platform import Platform, normalise
@@ -54,8 +56,7 @@ ContextOf = Callable[[SourceOp], BuildContext]
 Outputs = dict[int, Vertex]
 
 
-@dataclass(frozen=True, slots=True)
-class OpDescription:
+class OpDescription(Struct, frozen=True):
     """A definition's metadata about one operation."""
 
     digest: str = ""
@@ -63,8 +64,7 @@ class OpDescription:
     use_cache: bool = True
 
 
-@dataclass(frozen=True, slots=True)
-class _Lowered:
+class _Lowered(Struct, frozen=True):
     """One operation: `asked` are the outputs that others take."""
 
     op: LlbOp
@@ -73,8 +73,7 @@ class _Lowered:
     told: OpDescription
 
 
-@dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class LlbLowering:
+class LlbLowering(Collaborator, kw_only=True):
     """Turns a definition into vertices. `contexts` returns the files of sources that aren't
     images.
     """
@@ -238,8 +237,7 @@ class LlbLowering:
         return StepRecord(command=command, config=ImageRunConfig(), author="", platform=platform)
 
 
-@dataclass(frozen=True, slots=True)
-class PassOn(Uncached):
+class PassOn(Uncached, Struct, frozen=True):
     """See graph.Operation. Returns one of its inputs, once all of them are solved."""
 
     place: int

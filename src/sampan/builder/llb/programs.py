@@ -14,6 +14,8 @@ import asyncio
 import posixpath
 from collections.abc import Mapping, Sequence
 
+from msgspec import field
+
 from sampan.builder.cache.keys import CacheKey, make_cache_key
 from sampan.builder.dockerfile.run_mounts import MountKind, RunMount, Sharing
 from sampan.builder.entitlements import check_step
@@ -25,7 +27,7 @@ from sampan.builder.progress import Emit
 from sampan.builder.results import ImageState, VertexResult
 from sampan.builder.step_mounts import PlannedMount
 from sampan.errors import InvalidArgument
-from sampan.lib.dataclass import dataclass, field
+from sampan.lib.structs import Collaborator
 from sampan.wire.buildkit.llb import ExecMeta, ExecMount, ExecOp, LentOptions, MountType
 from sampan.wire.buildkit.protobuf import unpack_integers
 from sampan.wire.containers import Ulimit
@@ -39,8 +41,7 @@ class BadDefinition(InvalidArgument):
         super().__init__(f"invalid LLB definition: {reason}")
 
 
-@dataclass(slots=True, eq=False, repr=False)
-class SharedRun:
+class SharedRun(Collaborator):
     """Runs a program once for all its results."""
 
     op: RunOp
@@ -63,8 +64,7 @@ class SharedRun:
             return self._results
 
 
-@dataclass(slots=True, eq=False, repr=False)
-class ProgramResult:
+class ProgramResult(Collaborator):
     """See graph.Operation. `number` is ROOT, or that of a mount's output."""
 
     shared: SharedRun

@@ -19,13 +19,12 @@ from sampan.builder.llb.difference import TreeDifference, has_opaque_folder
 from sampan.builder.ops.tools import StepTools
 from sampan.builder.progress import Emit
 from sampan.builder.results import ImageState, VertexResult, require_state
-from sampan.lib.dataclass import dataclass
+from sampan.lib.structs import Collaborator
 from sampan.oci.digest import ChainId, chain_ids
 from sampan.oci.image_config import History
 
 
-@dataclass(slots=True, eq=False, repr=False)
-class LayerStacker:
+class LayerStacker(Collaborator):
     """Makes images of existing layers, for merges and differences."""
 
     record: StepRecord

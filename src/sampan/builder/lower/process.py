@@ -1,5 +1,7 @@
 """RUN, CMD, ENTRYPOINT, SHELL, HEALTHCHECK: programs that run at build time or later."""
 
+from msgspec.structs import replace
+
 from sampan.builder.dockerfile import instructions as kinds
 from sampan.builder.dockerfile.lexer import Heredoc
 from sampan.builder.dockerfile.run_mounts import MountKind, resolve_mount
@@ -17,7 +19,6 @@ from sampan.builder.lower.stage import (
 from sampan.builder.ops.exec import Program, RunOp
 from sampan.builder.step_mounts import PlannedMount
 from sampan.errors import InvalidArgument, Unsupported
-from sampan.lib.dataclass import replace
 from sampan.lib.go.goduration import format_duration
 from sampan.oci.image_config import HealthSpec
 

@@ -9,11 +9,12 @@ and so on) are global ARGs that nobody needs to declare before FROM.
 
 from collections.abc import Mapping
 
+from msgspec import Struct, field
+
 from sampan.builder.build_spec import EPOCH_ARGUMENT
 from sampan.builder.dockerfile.expand import expand
 from sampan.builder.dockerfile.instructions import Arg
 from sampan.builder.dockerfile.stages import Dockerfile
-from sampan.lib.dataclass import dataclass, field
 from sampan.oci.platform import Platform
 
 PROXIES = frozenset(
@@ -44,8 +45,7 @@ def list_platform_arguments(target: Platform, build: Platform, stage: str) -> di
     return found
 
 
-@dataclass(slots=True)
-class GlobalScope:
+class GlobalScope(Struct):
     """The arguments that FROM lines see. `given` are the client's, None for a name without a
     value.
     """
@@ -69,8 +69,7 @@ class GlobalScope:
         return expand(word, self.values, self.escape)
 
 
-@dataclass(slots=True)
-class StageScope:
+class StageScope(Struct):
     """Declared ARGs of one stage and their values; those without one, or that an ENV took over
     since, are absent from `values`."""
 

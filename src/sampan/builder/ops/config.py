@@ -4,6 +4,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 import msgspec
+from msgspec.structs import replace
 
 from sampan.builder import progress
 from sampan.builder.cache.keys import CacheKey, make_cache_key
@@ -13,13 +14,12 @@ from sampan.builder.ops.tools import StepTools
 from sampan.builder.progress import Emit
 from sampan.builder.results import VertexResult, require_state
 from sampan.errors import InvalidArgument
-from sampan.lib.dataclass import dataclass, replace
 from sampan.lib.ids import random_id
+from sampan.lib.structs import Collaborator
 from sampan.linux.beneath import make_dirs_beneath
 
 
-@dataclass(slots=True, eq=False, repr=False)
-class ConfigOp:
+class ConfigOp(Collaborator):
     """Stores an image with the configuration in `record`.
 
     It has a new layer only for the missing parts of `workdir`, which are made for the present USER

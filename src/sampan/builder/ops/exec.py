@@ -10,6 +10,8 @@ from collections.abc import Iterable, Mapping, Sequence
 from functools import partial
 
 import msgspec
+from msgspec import Struct, field
+from msgspec.structs import replace
 
 from sampan.builder import progress
 from sampan.builder.cache.keys import CacheKey, make_cache_key
@@ -24,8 +26,8 @@ from sampan.builder.results import ImageState, SourceFiles, VertexResult, requir
 from sampan.builder.step_mounts import PlannedMount, ReadyMounts, find_source
 from sampan.builder.workspace import Workspace, make_snapshot_key
 from sampan.errors import Internal, InvalidArgument
-from sampan.lib.dataclass import dataclass, field, replace
 from sampan.lib.ids import random_id
+from sampan.lib.structs import Collaborator
 from sampan.linux.beneath import make_dirs_beneath
 from sampan.runtime.emulation import explain_unrunnable
 from sampan.store.snapshots import SnapshotKey
@@ -33,8 +35,7 @@ from sampan.store.snapshots import SnapshotKey
 ROOT = -1  # the number of the root among a step's results
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Program:
+class Program(Struct, frozen=True, kw_only=True):
     """`env` decides, `unkeyed_env` (proxies) is only handed over. `script` is what argv[0] names,
     when that is a here-document; history, which is in the key, shows it."""
 
@@ -54,8 +55,7 @@ class Program:
     exit_codes: frozenset[int] = frozenset({0})  # that count as success
 
 
-@dataclass(frozen=True, slots=True)
-class FailedStep:
+class FailedStep(Struct, frozen=True):
     """The unmounted snapshots that a failed program left: `root` lies over the first of `inputs`.
 
     By the index of the mount, `files` hold its part of the build context, each below /files, and
@@ -79,8 +79,7 @@ class RunFailed(Internal):
         self.left = left
 
 
-@dataclass(slots=True, eq=False, repr=False)
-class RunOp:
+class RunOp(Collaborator):
     program: Program
     record: StepRecord
     parts: StepTools

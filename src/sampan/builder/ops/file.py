@@ -9,6 +9,8 @@ An input beside the state to build on is either the context or the state named b
 from collections.abc import Sequence
 
 import msgspec
+from msgspec import Struct
+from msgspec.structs import replace
 
 from sampan.builder.cache.keys import CacheKey, make_cache_key
 from sampan.builder.dockerfile.ignore import IgnoreRules
@@ -22,12 +24,10 @@ from sampan.builder.files.trees import FileTree
 from sampan.builder.ops.tools import StepTools
 from sampan.builder.progress import Emit
 from sampan.builder.results import SourceFiles, VertexResult, require_state
-from sampan.lib.dataclass import dataclass, replace
 from sampan.store.image_records import LocalLayer
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class CopyPlan:
+class CopyPlan(Struct, frozen=True, kw_only=True):
     """One expanded COPY or ADD. `destination` is absolute and keeps its trailing slash; `note` and
     `written_sources` are for the history. `linked`: the layer is made without seeing those below.
     """

@@ -3,12 +3,14 @@
 from collections.abc import Sequence
 from typing import Protocol
 
+from msgspec import field
+
 from sampan.builder.files.trees import FileTree
 from sampan.builder.graph import Uncached
 from sampan.builder.progress import Emit
 from sampan.builder.results import ImageState, SourceFiles, VertexResult
 from sampan.errors import InvalidArgument, SampanError
-from sampan.lib.dataclass import KW_ONLY, dataclass, field
+from sampan.lib.structs import Collaborator
 from sampan.oci.platform import Platform
 from sampan.store.image_records import Image
 
@@ -31,13 +33,11 @@ class BadFrom(InvalidArgument):
         super().__init__(f"invalid from flag value {value}: {reason}")
 
 
-@dataclass(slots=True, eq=False, repr=False)
-class ImageSource(Uncached):
+class ImageSource(Uncached, Collaborator):
     """Resolves an image. With None for `platform`, any that is here will do."""
 
     images: BaseImages
     reference: str
-    _: KW_ONLY
     platform: Platform | None
     pull: bool
     is_from_flag: bool = False
@@ -55,8 +55,7 @@ class ImageSource(Uncached):
         return ImageState(image)
 
 
-@dataclass(slots=True, eq=False, repr=False)
-class KnownState(Uncached):
+class KnownState(Uncached, Collaborator):
     """Returns a state that exists already, or else the empty one of FROM scratch."""
 
     state: ImageState = field(default_factory=ImageState)

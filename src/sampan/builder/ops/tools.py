@@ -1,5 +1,7 @@
 """The services that the operations of one build share."""
 
+from msgspec import Struct
+
 from sampan.builder.executor import StepSession
 from sampan.builder.exporters import NewLayer, StepRecord, compose_spec, store_child
 from sampan.builder.files.remote_sources import Downloader
@@ -7,12 +9,10 @@ from sampan.builder.results import ImageState
 from sampan.builder.step_mounts import StepMounts
 from sampan.builder.workspace import Workspaces
 from sampan.lib.concurrency.workers import Workers
-from sampan.lib.dataclass import dataclass
 from sampan.oci.platform import Platform
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class StepTools:
+class StepTools(Struct, frozen=True, kw_only=True):
     """The services and settings of one build."""
 
     session: StepSession

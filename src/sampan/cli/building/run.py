@@ -16,6 +16,8 @@ from base64 import b64decode
 from contextlib import ExitStack
 from typing import Protocol, TextIO
 
+from msgspec.structs import replace
+
 from sampan.cli.building import fields, summary
 from sampan.cli.building.agents import lend_agents
 from sampan.cli.building.calls import find_call, show_answer
@@ -32,7 +34,6 @@ from sampan.cli.references import INDEX_KEY
 from sampan.client.buildkit.layout import write_cache_index, write_index
 from sampan.client.buildkit.session import SessionOffer
 from sampan.client.buildkit.solve import make_reference, solve
-from sampan.lib.dataclass import replace
 from sampan.rpc.calls import CallFailed
 from sampan.wire.buildkit.control import SolveRequest, StatusResponse
 

@@ -4,6 +4,8 @@ import time
 from collections.abc import Callable
 from typing import Any
 
+from msgspec.structs import asdict
+
 from sampan.cli.command import Command, Exit
 from sampan.cli.commands.containers.creation import create_container, make_create_body
 from sampan.cli.commands.containers.logs import LOGS as CONTAINER_LOGS
@@ -17,7 +19,6 @@ from sampan.cli.runflags.table import SHARED
 from sampan.client.api import encode_body
 from sampan.client.exchange import quote
 from sampan.client.jobs import call_jobs
-from sampan.lib.dataclass import fields
 from sampan.lib.go.gotime import NANOS
 from sampan.lib.jsontext import decode
 from sampan.rpc import jobs
@@ -115,10 +116,9 @@ def _make_document(value: Any) -> Any:
     """Convert a message to JSON data whose names are spelled as in Go: `JobID`."""
     if not isinstance(value, Message):
         return decode(value) if isinstance(value, bytes) else value
-    names = [one.name for one in fields(value)]  # type: ignore[arg-type] # a dataclass
     return {
-        name.title().replace("_", "").replace("Id", "ID"): _make_document(getattr(value, name))
-        for name in names
+        name.title().replace("_", "").replace("Id", "ID"): _make_document(member)
+        for name, member in asdict(value).items()
     }
 
 

@@ -17,11 +17,12 @@ from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Mapping
 from contextlib import asynccontextmanager, suppress
 from urllib.parse import unquote_plus
 
+from msgspec import Struct, field
+
 from sampan.client.buildkit.layout import LayoutStores
 from sampan.client.buildkit.localtree import LocalTree
 from sampan.client.buildkit.results import DirectorySink, FileSink
 from sampan.errors import InvalidArgument, NotFound
-from sampan.lib.dataclass import dataclass, field
 from sampan.rpc.connection import Handler
 from sampan.rpc.filesync import FileReceiver, FileSender
 from sampan.rpc.streams import GrpcStream
@@ -45,8 +46,7 @@ class NoSuchAgent(InvalidArgument):
         super().__init__(f"unset ssh forward key {name}")
 
 
-@dataclass(frozen=True, slots=True)
-class ExportTarget:
+class ExportTarget(Struct, frozen=True):
     """The place of an exporter's result: a directory, one file, or an OCI layout. `clears`: other
     files in the directory are removed.
     """
@@ -57,8 +57,7 @@ class ExportTarget:
     clears: bool = False
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class SessionOffer:
+class SessionOffer(Struct, frozen=True, kw_only=True):
     """Everything that a build may ask for. `secrets` read their values when asked; `agents` are
     paths of sockets; `credentials` returns (user, secret) for a registry's host.
     """

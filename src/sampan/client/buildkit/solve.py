@@ -13,12 +13,13 @@ from collections.abc import Callable, Mapping
 from contextlib import closing, suppress
 from hashlib import sha256
 
+from msgspec.structs import replace
+
 from sampan.client.api import Client, Hijacked
 from sampan.client.buildkit.calls import CONTROL, open_upgraded
 from sampan.client.buildkit.session import SessionOffer, SessionServices
 from sampan.client.buildkit.transport import Switched
 from sampan.errors import Internal, SampanError
-from sampan.lib.dataclass import replace
 from sampan.lib.ids import random_id
 from sampan.rpc.connection import GrpcConnection, Handler
 from sampan.wire.buildkit.control import (

@@ -16,9 +16,10 @@ one after the other. `entitlements` say what clients can grant to their builds
 from collections.abc import Mapping
 from typing import Any
 
+from msgspec import Struct
+
 from sampan.builder.entitlements import ALLOWED, DEVICE, INSECURE, NETWORK_HOST
 from sampan.engine.builds.prune_wish import PruneWish
-from sampan.lib.dataclass import dataclass
 from sampan.lib.go.goduration import parse_duration_ns
 from sampan.lib.units import parse_size_bytes
 from sampan.wire.filters import Filters
@@ -37,8 +38,7 @@ _SIZES = {
 }
 
 
-@dataclass(frozen=True, slots=True)
-class BuilderConfig:
+class BuilderConfig(Struct, frozen=True):
     """0, None and (): the default."""
 
     max_parallelism: int = 0

@@ -10,9 +10,11 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from msgspec import Struct
+
 from sampan.daemon.configuration.builder_config import BuilderConfig
 from sampan.daemon.configuration.settings import SettingKind, list_settings, setting
-from sampan.lib.dataclass import dataclass
+from sampan.lib.structs import NoteCollector
 
 if TYPE_CHECKING:
     from sampan.swarm.etcd.external import ExternalEtcd
@@ -24,16 +26,14 @@ DEFAULT_HOST = "unix:///run/sampan.sock"
 DEFAULT_PIDFILE = Path("/run/sampan.pid")
 
 
-@dataclass(frozen=True, slots=True)
-class RuntimeChoice:
+class RuntimeChoice(Struct, frozen=True):
     """One configured OCI runtime."""
 
     path: str
     arguments: tuple[str, ...] = ()
 
 
-@dataclass(frozen=True, slots=True)
-class DaemonConfig:
+class DaemonConfig(Struct, metaclass=NoteCollector, frozen=True):
     # the process and its places
     config_file: Path = setting(DEFAULT_CONFIG_FILE, "Daemon configuration file", key="")
     data_root: Path = setting(DEFAULT_DATA_ROOT, "Root of persistent state")

@@ -9,13 +9,13 @@ from collections.abc import Callable
 from operator import not_
 from typing import Any
 
+from msgspec import Struct
+
 from sampan.daemon.configuration.settings import Setting, SettingKind
-from sampan.lib.dataclass import dataclass
 from sampan.wire.versions import MAXIMUM, parse_version
 
 
-@dataclass(frozen=True, slots=True)
-class FixedSetting:
+class FixedSetting(Struct, frozen=True):
     """A setting without a choice. `fits` tells whether a value is accepted."""
 
     setting: Setting

@@ -10,7 +10,9 @@ Flag and key are the field's name with dashes, unless others are given; "" means
 from enum import Enum, auto
 from typing import Any
 
-from sampan.lib.dataclass import dataclass, field, fields
+from msgspec import Struct, field
+
+from sampan.lib.structs import NoteCollector, NotedDefault
 
 
 class SettingKind(Enum):
@@ -30,8 +32,7 @@ class SettingKind(Enum):
     REGISTRIES = auto()  # only in the file: {"reg.example": {"mirrors": ["https://m.example"]}}
 
 
-@dataclass(frozen=True, slots=True)
-class Setting:
+class Setting(Struct, frozen=True):
     """One setting. `field` is its name in Config; "" for dockerd's settings without a choice."""
 
     flag: str
@@ -60,10 +61,8 @@ def setting(
         names = (dashed if flag is None else flag, dashed if key is None else key)
         return Setting(*names, kind or _infer_kind(default), name, about, short, live)
 
-    metadata = {"describe": describe}
-    if isinstance(default, type):
-        return field(default_factory=default, metadata=metadata)
-    return field(default=default, metadata=metadata)
+    is_factory = isinstance(default, type)
+    return NotedDefault(field(default_factory=default) if is_factory else default, describe)
 
 
 def _infer_kind(default: Any) -> SettingKind:
@@ -77,6 +76,6 @@ def _infer_kind(default: Any) -> SettingKind:
     return SettingKind.TEXT
 
 
-def list_settings(record: type) -> tuple[Setting, ...]:
-    """Return the settings that a dataclass declares, in the order of its fields."""
-    return tuple(each.metadata["describe"](each.name) for each in fields(record))
+def list_settings(record: NoteCollector) -> tuple[Setting, ...]:
+    """Return the settings that a record declares, in the order of its fields."""
+    return tuple(describe(name) for name, describe in record.field_notes.items())

@@ -16,6 +16,8 @@ import logging
 from collections.abc import AsyncIterator, Callable
 from contextlib import suppress
 
+from msgspec import Struct, field
+
 from sampan.daemon.containers import ContainerVerbs
 from sampan.daemon.tasks.file_renewal import list_stale, replace_files
 from sampan.daemon.tasks.images import SharedImages, finish_pull
@@ -27,8 +29,8 @@ from sampan.engine.containers.run.connect import Connections
 from sampan.engine.events import EngineEvent, EventLog
 from sampan.errors import Internal, InvalidArgument, NotFound, NotModified, SampanError
 from sampan.lib.concurrency.workers import Workers, finish
-from sampan.lib.dataclass import dataclass, field
 from sampan.lib.log import fields
+from sampan.lib.structs import Collaborator
 from sampan.linux.tcp_counters import count_accepted
 from sampan.network.service import NodeNetworking
 from sampan.oci.reference import parse_reference
@@ -46,8 +48,7 @@ log = logging.getLogger(__name__)
 LOOK_S = 5.0  # between looks at the state, should an event be lost
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class TaskEngine:
+class TaskEngine(Struct, frozen=True, kw_only=True):
     """The parts of the engine that task controllers use."""
 
     lifecycle: ContainerVerbs
@@ -68,8 +69,7 @@ def get_task_id(container: Container) -> str:
     return labels.get(f"{LABEL}.task.id", "") if is_ours else ""
 
 
-@dataclass(slots=True, eq=False, repr=False)
-class ContainerController:
+class ContainerController(Collaborator):
     """Runs one task's container. `node` returns this node as managers last sent it."""
 
     engine: TaskEngine

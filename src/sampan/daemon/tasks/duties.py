@@ -13,6 +13,8 @@ from collections.abc import AsyncGenerator, Callable, Sequence
 from functools import partial
 from pathlib import Path
 
+from msgspec import Struct
+
 from sampan.daemon.tasks.attachments import SwarmNetworkAttacher
 from sampan.daemon.tasks.controller import TaskEngine
 from sampan.daemon.tasks.executor import EngineExecutor, describe_engine, sweep
@@ -23,7 +25,6 @@ from sampan.errors import SampanError, Unavailable
 from sampan.lib.concurrency.cleanup import run_shielded
 from sampan.lib.concurrency.clock import SystemClock
 from sampan.lib.concurrency.tasks import TaskGroup
-from sampan.lib.dataclass import dataclass
 from sampan.lib.log import fields
 from sampan.swarm.agent.agent import Agent
 from sampan.swarm.agent.link import LocalLink, ManagerLink, PeerManagers
@@ -50,8 +51,7 @@ from sampan.wire.swarm import NodeSpec
 log = logging.getLogger(__name__)
 
 
-@dataclass(frozen=True, slots=True)
-class _Managing:
+class _Managing(Struct, frozen=True):
     dispatcher: NodeDispatcher
     broker: LogBroker
     logs: TaskLogs

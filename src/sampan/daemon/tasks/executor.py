@@ -15,8 +15,8 @@ from sampan.engine.containers.io.logs import LogSelection as EngineLogOptions
 from sampan.engine.containers.registry import NoSuchContainer
 from sampan.engine.info import SystemInfo
 from sampan.errors import SampanError
-from sampan.lib.dataclass import dataclass
 from sampan.lib.log import fields
+from sampan.lib.structs import Collaborator
 from sampan.swarm.agent.dependencies import Dependencies
 from sampan.swarm.agent.executor import TaskController
 from sampan.swarm.messages import TaskLogLine, TaskLogOptions
@@ -30,8 +30,7 @@ log = logging.getLogger(__name__)
 STARTED_LOOK_S = 0.2
 
 
-@dataclass(slots=True, eq=False, repr=False)
-class EngineExecutor:
+class EngineExecutor(Collaborator):
     """Runs tasks on this engine. `feed` applies network states to the engine's networking."""
 
     engine: TaskEngine

@@ -18,13 +18,14 @@ from contextlib import aclosing, asynccontextmanager
 
 import aiohttp
 from aiohttp import web
+from msgspec import Struct, field
 
 from sampan.engine.images.remote.pull import Puller
 from sampan.engine.images.tar import Loader, Saver
 from sampan.errors import NotFound, SampanError
 from sampan.lib.concurrency.workers import Workers
-from sampan.lib.dataclass import dataclass, field
 from sampan.lib.log import fields
+from sampan.lib.structs import Collaborator
 from sampan.oci.descriptor import Descriptor
 from sampan.oci.digest import parse_digest
 from sampan.oci.reference import Reference
@@ -60,8 +61,7 @@ ALLOWED_S = 60.0
 ARCHIVE, ARCHIVE_SILENCE_S = "/images/task", 120.0
 
 
-@dataclass(frozen=True, slots=True)
-class _Shared:
+class _Shared(Struct, frozen=True):
     """The blobs that one node may fetch for one task, until a moment."""
 
     top: Descriptor
@@ -69,8 +69,7 @@ class _Shared:
     until_s: float
 
 
-@dataclass(slots=True, eq=False, repr=False)
-class SharedImages:
+class SharedImages(Collaborator):
     """Fetches images from other nodes and serves them. `managers` is None outside of a swarm."""
 
     images: ImageStore
@@ -204,8 +203,7 @@ async def finish_pull(pull: AsyncGenerator[object, None]) -> None:
             continue
 
 
-@dataclass(frozen=True, slots=True)
-class _Neighbours:
+class _Neighbours(Struct, frozen=True):
     """The nodes to ask for an image, in the form of a resolver's registries."""
 
     client: PeerClient

@@ -18,8 +18,9 @@ from collections.abc import Iterable, Sequence
 from functools import partial
 from pathlib import Path
 
+from msgspec import Struct
+
 from sampan.errors import InvalidArgument
-from sampan.lib.dataclass import dataclass
 from sampan.linux.idmap import IdMap
 from sampan.linux.mounts import KernelMount, list_mounts_below, mount_one, unmount
 from sampan.swarm.agent.container_spec import PlacedFile, expand_environment, get_container_spec
@@ -39,8 +40,7 @@ class PayloadMissing(NotYet):
         super().__init__(f"{kind} {name} isn't on this node yet")
 
 
-@dataclass(frozen=True, slots=True)
-class Payload:
+class Payload(Struct, frozen=True):
     """One file of a task. `target` is where its container sees it; `signal` is what the container
     gets when the content has changed."""
 

@@ -19,6 +19,7 @@ from contextlib import aclosing, contextmanager, suppress
 
 import msgspec
 from aiohttp import web
+from msgspec import field
 from msgspec.structs import replace
 
 from sampan.engine.containers.record import Container
@@ -28,9 +29,9 @@ from sampan.errors import Conflict, InvalidArgument, NotFound, SampanError, Unav
 from sampan.lib.concurrency import thread_streams
 from sampan.lib.concurrency.thread_streams import BlockingSink, BlockingSource
 from sampan.lib.concurrency.workers import Workers
-from sampan.lib.dataclass import dataclass, field
 from sampan.lib.go import gotime
 from sampan.lib.log import fields
+from sampan.lib.structs import Collaborator
 from sampan.swarm import volume_places
 from sampan.swarm.agent.container_spec import LABEL
 from sampan.swarm.agent.executor import NotYet
@@ -76,8 +77,7 @@ class NotOurVolume(InvalidArgument):
         )
 
 
-@dataclass(slots=True, eq=False, repr=False)
-class MovingVolumes:
+class MovingVolumes(Collaborator):
     """Sends and receives volumes. `member` is None outside of a swarm."""
 
     copies: Copies

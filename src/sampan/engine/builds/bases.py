@@ -4,13 +4,15 @@ from collections.abc import Mapping
 from contextlib import suppress
 from typing import Protocol
 
+from msgspec import field
+
 from sampan.builder import progress
 from sampan.builder.progress import Emit
 from sampan.engine.builds.source_policy import ImageFacts, SourcePolicy
 from sampan.engine.images.remote.pull import Puller
 from sampan.errors import NotFound, Unavailable
 from sampan.lib.concurrency.workers import Workers
-from sampan.lib.dataclass import dataclass, field
+from sampan.lib.structs import Collaborator
 from sampan.oci import image_config
 from sampan.oci.platform import Platform, PlatformMismatch, serves
 from sampan.oci.reference import Reference, parse_reference
@@ -38,8 +40,7 @@ class GivenCredentials:
         return for_domain(self._keychain, domain)
 
 
-@dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class StoredBases:
+class StoredBases(Collaborator, kw_only=True):
     """Finds or pulls base images, with the credentials of one build (ops.source.BaseImages).
 
     `proven`: a pulled image may not reuse layers that others brought here.

@@ -55,7 +55,6 @@ from sampan.engine.images.tag import Tagger
 from sampan.errors import InvalidArgument
 from sampan.lib.concurrency.cleanup import run_shielded
 from sampan.lib.concurrency.thread_streams import BlockingSource, stream_to_thread
-from sampan.lib.dataclass import dataclass
 from sampan.lib.ids import random_id, short
 from sampan.lib.tar.reader import CorruptTar
 from sampan.linux import mounts
@@ -73,8 +72,7 @@ class EmptyDockerfile(InvalidArgument):
         super().__init__(f"the Dockerfile ({name}) cannot be empty")
 
 
-@dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class Builds(StoreUser):
+class Builds(StoreUser, kw_only=True):
     """The builder of one daemon. `scratch` is a directory on the store's disk."""
 
     cache: BuildCache

@@ -23,7 +23,6 @@ from sampan.engine.images.remote.fetch_layers import LayerFetcher
 from sampan.engine.images.remote.push_layers import LayerPusher
 from sampan.engine.images.remote.pushed_blobs import PushedBlobs
 from sampan.errors import Unsupported
-from sampan.lib.dataclass import dataclass
 from sampan.oci import image_config, mediatypes
 from sampan.oci import manifest as manifests
 from sampan.oci.descriptor import Descriptor
@@ -50,8 +49,7 @@ class OtherFormat(Unsupported):
         super().__init__("it was written by BuildKit, whose caches are not read")
 
 
-@dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class RegistryCaches(StoreUser):
+class RegistryCaches(StoreUser, kw_only=True):
     registries: Registries
     fetcher: LayerFetcher
     pushed: PushedBlobs
@@ -120,8 +118,7 @@ class RegistryCaches(StoreUser):
         return ImageHistory(image_config.decode(config), found.layers, self.images.get, blobs)
 
 
-@dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class _RegistryLayers(LayersHere):
+class _RegistryLayers(LayersHere, kw_only=True):
     """See imports.LayerBlobs."""
 
     repository: Repository

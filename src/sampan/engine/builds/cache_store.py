@@ -22,7 +22,6 @@ from sampan.lib.concurrency.thread_streams import (
     stream_to_thread,
 )
 from sampan.lib.concurrency.workers import Workers
-from sampan.lib.dataclass import dataclass
 from sampan.oci import manifest as manifests
 from sampan.oci import mediatypes
 from sampan.oci.descriptor import Descriptor
@@ -106,8 +105,7 @@ async def _get(store: BlobStore, digest: Digest) -> bytes:
     return bytes(data)
 
 
-@dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class StoreLayers(LayersHere):
+class StoreLayers(LayersHere, kw_only=True):
     """See imports.LayerBlobs."""
 
     store: BlobStore

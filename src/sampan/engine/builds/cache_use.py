@@ -18,6 +18,8 @@ from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from pathlib import Path
 
+from msgspec import Struct, field
+
 from sampan.builder.cache.mounts import CacheFolder, CacheMounts
 from sampan.builder.cache.records import BuildCache, CachedStep
 from sampan.builder.files.context_copies import ContextCopies
@@ -27,7 +29,6 @@ from sampan.engine.images.layers import list_chain_ids
 from sampan.engine.images.remove import Garbage
 from sampan.engine.images.users import ImageUsers
 from sampan.errors import NotFound
-from sampan.lib.dataclass import dataclass, field
 from sampan.lib.go import gotime
 from sampan.oci.digest import Digest
 from sampan.store.disk import measure_allocated
@@ -38,8 +39,7 @@ from sampan.wire.filters import Filters
 REGULAR, CACHE_MOUNT, LOCAL = "regular", "exec.cachemount", "source.local"
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class CacheRecord:
+class CacheRecord(Struct, frozen=True, kw_only=True):
     id: str
     kind: str
     description: str
@@ -57,8 +57,7 @@ class CacheRecord:
         return 0 if self.shared else self.size_bytes
 
 
-@dataclass(frozen=True, slots=True)
-class PrunedCache:
+class PrunedCache(Struct, frozen=True):
     records: tuple[CacheRecord, ...] = ()
 
     @property
@@ -66,8 +65,7 @@ class PrunedCache:
         return sum(record.freed_bytes for record in self.records)
 
 
-@dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class BuildCacheUse(StoreUser):
+class BuildCacheUse(StoreUser, kw_only=True):
     """Lists and prunes cached steps, cache mounts and copies of contexts."""
 
     cache: BuildCache

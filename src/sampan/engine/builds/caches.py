@@ -16,6 +16,7 @@ What a target is asked for and can't do is refused by its name, before anything 
 from collections.abc import Callable, Mapping, Sequence
 
 import msgspec
+from msgspec import Struct, field
 
 from sampan.builder.cache.document import (
     BadCacheDocument,
@@ -36,7 +37,6 @@ from sampan.engine.builds.cache_store import StoreLayers, StoreOf, read_store, w
 from sampan.engine.builds.layer_form import parse_form
 from sampan.engine.images.layers import LayersHere
 from sampan.errors import InvalidArgument, NotFound, SampanError, Unsupported
-from sampan.lib.dataclass import dataclass, field
 from sampan.lib.go.gobool import BOOLEANS
 from sampan.oci.descriptor import Descriptor
 from sampan.oci.digest import Digest
@@ -78,8 +78,7 @@ class CacheOptionUnsupported(Unsupported):
         super().__init__(f"{name}={value} of build caches of type {kind} is not supported")
 
 
-@dataclass(frozen=True, slots=True)
-class CacheOption:
+class CacheOption(Struct, frozen=True):
     """One `--cache-from` or `--cache-to`."""
 
     kind: str
@@ -140,8 +139,7 @@ def _check_options(target: CacheOption) -> None:
         raise CacheOptionUnsupported(target.kind, "compression", "uncompressed")
 
 
-@dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class BuildCaches(StoreUser):
+class BuildCaches(StoreUser, kw_only=True):
     """Imports and exports build caches."""
 
     registries: RegistryCaches

@@ -19,6 +19,7 @@ from pathlib import Path
 from typing import Any
 
 import msgspec
+from msgspec import Struct
 
 from sampan.builder.executor import (
     ExecStep,
@@ -39,7 +40,6 @@ from sampan.engine.containers.spec.mounts import with_locked_options
 from sampan.engine.containers.spec.seccomp_choice import SeccompChoice
 from sampan.lib.concurrency.cleanup import run_shielded
 from sampan.lib.concurrency.workers import Workers
-from sampan.lib.dataclass import dataclass
 from sampan.lib.ids import short
 from sampan.linux.cgroup_mounts import HierarchyMounts
 from sampan.linux.nulldevice import open_null
@@ -323,8 +323,7 @@ def _convert_mount(mount: StepMount) -> SpecMount:
     return SpecMount("bind", str(mount.source), mount.target, (*_BIND, *options))
 
 
-@dataclass(frozen=True, slots=True)
-class _Session:
+class _Session(Struct, frozen=True):
     """See executor.StepSession."""
 
     executor: BuildExecutor

@@ -12,12 +12,15 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from pathlib import Path
 from typing import Any
 
+from msgspec import field
+from msgspec.structs import replace
+
 from sampan.builder.executor import ExecStep, HeldProgram
 from sampan.errors import Cancelled, Conflict
 from sampan.lib.concurrency.cleanup import run_shielded
 from sampan.lib.concurrency.workers import Workers
-from sampan.lib.dataclass import dataclass, field, replace
 from sampan.lib.ids import random_id
+from sampan.lib.structs import Collaborator
 from sampan.runtime.exec_task import LARGEST_EXTENT, ExecTask
 from sampan.runtime.monitor.control import MonitorGone
 from sampan.runtime.runtimes import OciRuntime
@@ -35,8 +38,7 @@ class ContainerEnded(Conflict):
         super().__init__("the container's first program has ended")
 
 
-@dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class HeldTasks:
+class HeldTasks(Collaborator, kw_only=True):
     """`root` is <exec root>/build/tasks."""
 
     tasks: TaskService
@@ -66,8 +68,7 @@ class HeldTasks:
                 await self.tasks.discard(spec)
 
 
-@dataclass(slots=True, eq=False, repr=False)
-class MonitoredContainer:
+class MonitoredContainer(Collaborator):
     """See executor.HeldContainer. `step` has the settings that its programs share."""
 
     held: HeldTasks

@@ -11,11 +11,12 @@ import stat
 from collections.abc import Callable, Mapping
 from pathlib import Path
 
+from msgspec import Struct, field
+
 from sampan.engine.containers.create.validate import resolve_extra_hosts
 from sampan.engine.containers.registry import ContainerRegistry
 from sampan.engine.containers.run.networking import get_running_target
 from sampan.lib.concurrency.cleanup import run_shielded
-from sampan.lib.dataclass import dataclass, field
 from sampan.lib.ids import random_id, short
 from sampan.linux.beneath import open_beneath
 from sampan.linux.namespaces import MakeNetns
@@ -48,8 +49,7 @@ def make_finder(registry: ContainerRegistry) -> FindProcess:
     return find
 
 
-@dataclass(frozen=True, slots=True)
-class StepNetwork:
+class StepNetwork(Struct, frozen=True):
     """`namespace` is a path, or "host"; `files` are another container's files in /etc."""
 
     namespace: str

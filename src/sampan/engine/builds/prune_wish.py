@@ -1,11 +1,11 @@
 """The selection of build cache records to remove, of a request or of the configuration."""
 
-from sampan.lib.dataclass import dataclass, field
+from msgspec import Struct, field
+
 from sampan.wire.filters import Filters
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class PruneWish:
+class PruneWish(Struct, frozen=True, kw_only=True):
     """Sizes as BuildKit has them: never below `reserved_bytes`; down to `max_used_bytes`, or until
     `min_free_bytes` of the disk are free. All 0: everything that matches goes."""
 

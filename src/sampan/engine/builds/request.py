@@ -9,9 +9,9 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 import msgspec
+from msgspec import Struct
 
 from sampan.errors import InvalidArgument
-from sampan.lib.dataclass import dataclass
 from sampan.lib.go.gobool import BOOLEANS
 from sampan.oci.platform import Platform, parse_platform
 from sampan.oci.reference import Reference, parse_reference
@@ -30,8 +30,7 @@ class UnreadableParameter(InvalidArgument):
         super().__init__(f"error reading {what}: {error}")
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class BuildRequest:
+class BuildRequest(Struct, frozen=True, kw_only=True):
     """`host` carries the limits and the network of RUN steps; `remote` replaces the body."""
 
     tags: tuple[Reference, ...] = ()

@@ -8,9 +8,10 @@ called again.
 from collections.abc import Awaitable, Callable
 from typing import Protocol
 
+from msgspec import Struct
+
 from sampan.builder.git_url import GitUrl
 from sampan.errors import Denied
-from sampan.lib.dataclass import dataclass
 from sampan.lib.web.url_secrets import hide_credentials
 from sampan.oci.platform import Platform
 from sampan.oci.reference import Reference
@@ -22,8 +23,7 @@ class SourceDenied(Denied):
         super().__init__(": ".join([text, *reasons]))
 
 
-@dataclass(frozen=True, slots=True)
-class ImageFacts:
+class ImageFacts(Struct, frozen=True):
     digest: str
     config: bytes
 

@@ -10,8 +10,9 @@ from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
 
+from msgspec.structs import replace
+
 from sampan.builder.executor import ExecStep, StepMount
-from sampan.lib.dataclass import replace
 from sampan.linux.mounts import bind, unmount_below
 from sampan.linux.userns import UserNamespace
 

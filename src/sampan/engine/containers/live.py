@@ -9,9 +9,10 @@ import logging
 from collections.abc import Coroutine
 from typing import Any, TypeVar
 
+from msgspec import Struct
+
 from sampan.engine.containers.run.starts import Starts
 from sampan.errors import Conflict
-from sampan.lib.dataclass import dataclass
 from sampan.lib.ids import ContainerId
 from sampan.runtime.task import ContainerTask
 
@@ -25,8 +26,7 @@ class NotRunning(Conflict):
         super().__init__(f"container {identifier} is not running")
 
 
-@dataclass(frozen=True, slots=True)
-class WaitOutcome:
+class WaitOutcome(Struct, frozen=True):
     """The result of a wait: the exit code, and an error text if the removal failed."""
 
     exit_code: int

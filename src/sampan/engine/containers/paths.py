@@ -13,7 +13,8 @@ The exec root is empty after a reboot; nothing in it is needed to start a contai
 from functools import lru_cache
 from pathlib import Path
 
-from sampan.lib.dataclass import dataclass
+from msgspec import Struct
+
 from sampan.lib.ids import ContainerId
 from sampan.linux import scopes
 from sampan.linux.cgroups import join_group
@@ -25,8 +26,7 @@ def _join(folder: Path, name: str) -> Path:
     return folder / name
 
 
-@dataclass(frozen=True, slots=True)
-class ContainerPaths:
+class ContainerPaths(Struct, frozen=True):
     data_root: Path
     exec_root: Path
     cgroup_parent: str = "/sampan"  # one per daemon instance

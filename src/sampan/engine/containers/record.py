@@ -18,8 +18,9 @@ from pathlib import Path
 from typing import Any
 
 import msgspec
+from msgspec import Struct, field
+from msgspec.structs import replace
 
-from sampan.lib.dataclass import dataclass, field, replace
 from sampan.lib.go import gotime
 from sampan.lib.ids import ContainerId
 from sampan.network.endpoints import rename
@@ -39,8 +40,7 @@ HEALTH_UNHEALTHY = "unhealthy"
 BESIDE, AFTER, UNSTARTED, RETIRED = "beside", "after", "unstarted", "retired"
 
 
-@dataclass(frozen=True, slots=True)
-class HealthResult:
+class HealthResult(Struct, frozen=True):
     """One probe; `exit_code` -1 means it timed out."""
 
     started_ns: int
@@ -49,8 +49,7 @@ class HealthResult:
     output: str
 
 
-@dataclass(frozen=True, slots=True)
-class Health:
+class Health(Struct, frozen=True):
     """The results of this run's probes; `log` has the last five."""
 
     status: str = HEALTH_STARTING
@@ -58,8 +57,7 @@ class Health:
     log: tuple[HealthResult, ...] = ()
 
 
-@dataclass(frozen=True, slots=True)
-class RunState:
+class RunState(Struct, frozen=True):
     """Facts of the present run, or of the last one. 0 in a time means never."""
 
     pid: int = 0
@@ -93,8 +91,7 @@ class RunState:
         ).value
 
 
-@dataclass(frozen=True, slots=True)
-class MountPoint:
+class MountPoint(Struct, frozen=True):
     """One resolved mount of `-v`, `--mount`, `--volumes-from` or an image's VOLUME.
 
     `source` is a host path (empty for tmpfs), `name` a volume's name. `mode` is what inspect
@@ -124,8 +121,7 @@ class MountPoint:
     asked_source: str = ""  # the name of dockerd's socket, where ours stands in for it
 
 
-@dataclass(frozen=True, slots=True)
-class NetworkMembership:
+class NetworkMembership(Struct, frozen=True):
     """A container's place in a network: the requested settings and, while it runs, its endpoint."""
 
     network_id: str
@@ -133,16 +129,14 @@ class NetworkMembership:
     endpoint: SandboxEndpoint | None = None
 
 
-@dataclass(frozen=True, slots=True)
-class ContainerLink:
+class ContainerLink(Struct, frozen=True):
     """`--link`: the container linked to, and the name under which it's known here."""
 
     container_id: ContainerId
     alias: str
 
 
-@dataclass(frozen=True, slots=True)
-class NetworkShare:
+class NetworkShare(Struct, frozen=True):
     """`--network container:`: the owner's names, by which its replacement is recognised.
 
     `reconnecting`: the container is to be restarted in the owner's present network.
@@ -152,8 +146,7 @@ class NetworkShare:
     reconnecting: bool = False
 
 
-@dataclass(frozen=True, slots=True)
-class Succession:
+class Succession(Struct, frozen=True):
     """A container's part in an unfinished replacement (engine/replacement), which hides it.
 
     `other` is its counterpart, `name` the name that passes between them, and `until_ns` the end of
@@ -170,8 +163,7 @@ class Succession:
         return self.role == BESIDE
 
 
-@dataclass(frozen=True, slots=True)
-class Container:
+class Container(Struct, frozen=True):
     id: ContainerId
     name: str  # without the leading slash of the API
     created_ns: int

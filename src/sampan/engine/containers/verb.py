@@ -8,7 +8,7 @@ from sampan.engine.containers.record import Container, make_event_attributes
 from sampan.engine.containers.registry import ContainerRegistry
 from sampan.engine.events import EventLog
 from sampan.lib.concurrency.workers import Workers
-from sampan.lib.dataclass import dataclass
+from sampan.lib.structs import Collaborator
 
 
 class Shared(TypedDict):
@@ -20,8 +20,7 @@ class Shared(TypedDict):
     workers: Workers
 
 
-@dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class ContainerVerb:
+class ContainerVerb(Collaborator, kw_only=True):
     """The base of the verbs, with the fields of `Shared`; each adds what it needs besides."""
 
     registry: ContainerRegistry

@@ -14,7 +14,6 @@ from sampan.engine.images.events import ImageEvents
 from sampan.engine.images.new_layer import LayerAdder
 from sampan.engine.images.progress import StorageFailed
 from sampan.engine.images.tag import Tagger, parse_new_name
-from sampan.lib.dataclass import dataclass
 from sampan.lib.go import gotime
 from sampan.lib.tar.writer import Writable
 from sampan.oci.digest import Digest
@@ -27,8 +26,7 @@ from sampan.wire.codec import to_plain
 from sampan.wire.containers import ContainerConfig
 
 
-@dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class ContainerCommit(StoreUser):
+class ContainerCommit(StoreUser, kw_only=True):
     """Makes images of containers' writable layers."""
 
     tagger: Tagger

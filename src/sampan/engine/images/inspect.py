@@ -6,7 +6,6 @@ import msgspec
 
 from sampan.engine.images.layers import list_chain_ids, measure_layer
 from sampan.engine.images.platforms import PlatformViews, describe
-from sampan.lib.dataclass import dataclass
 from sampan.lib.go import gotime
 from sampan.oci.descriptor import Platform
 from sampan.oci.digest import ChainId
@@ -28,8 +27,7 @@ DRIVER = "overlay2"  # clients test for Docker's name of it
 MISSING = "<missing>"
 
 
-@dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class ImageInspector(StoreUser):
+class ImageInspector(StoreUser, kw_only=True):
     platforms: PlatformViews
 
     async def inspect(

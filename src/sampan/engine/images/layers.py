@@ -2,7 +2,6 @@
 
 from collections.abc import Sequence
 
-from sampan.lib.dataclass import dataclass
 from sampan.oci.descriptor import Descriptor
 from sampan.oci.digest import ChainId, chain_ids
 from sampan.oci.image_config import ImageSpec
@@ -24,8 +23,7 @@ def measure_layer(snapshots: Snapshotter, chain: ChainId) -> int:
         return 0
 
 
-@dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class LayersHere(StoreUser):
+class LayersHere(StoreUser, kw_only=True):
     """Finds the layers of an image that are here already. Blocks; thread-safe.
 
     One layer may have several blobs, compressed differently. Any of them will do.

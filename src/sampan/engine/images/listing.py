@@ -11,13 +11,14 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import lru_cache
 
 import msgspec
+from msgspec import Struct
+from msgspec.structs import replace
 
 from sampan.engine.images.layers import list_chain_ids, measure_layer
 from sampan.engine.images.platforms import PlatformViews
 from sampan.engine.images.steps import BuildSteps
 from sampan.engine.images.users import ImageUsers
 from sampan.errors import InvalidArgument
-from sampan.lib.dataclass import dataclass, replace
 from sampan.lib.globbing import STAR, Matcher, match_parts
 from sampan.lib.go import gotime
 from sampan.oci.digest import ChainId, Digest
@@ -34,8 +35,7 @@ Names = Mapping[Digest, Sequence[Reference]]
 FILTERS = ("before", "dangling", "label", "label!", "reference", "since", "until")
 
 
-@dataclass(frozen=True, slots=True)
-class ListedImage:
+class ListedImage(Struct, frozen=True):
     """An image with the names to show, familiar. `others`: the same for other platforms."""
 
     image: Image
@@ -44,8 +44,7 @@ class ListedImage:
     others: Sequence[Image] = ()
 
 
-@dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class ImageListing(StoreUser):
+class ImageListing(StoreUser, kw_only=True):
     platforms: PlatformViews
     steps: BuildSteps
     users: ImageUsers

@@ -8,7 +8,6 @@ from functools import partial
 import msgspec
 
 from sampan.lib.concurrency.thread_streams import BlockingSource, stream_to_thread
-from sampan.lib.dataclass import dataclass
 from sampan.lib.tar.reader import CHUNK, Bytes
 from sampan.oci.digest import ChainId, Digest, chain_ids
 from sampan.oci.image_config import History, ImageSpec, RootFS, encode
@@ -62,8 +61,7 @@ def _copy(ingest: LayerIngest, source: BlockingSource) -> None:
         ingest.write(chunk)
 
 
-@dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class LayerAdder(StoreUser):
+class LayerAdder(StoreUser, kw_only=True):
     """Makes images with one new layer; nothing is visible before the image's row is committed."""
 
     async def from_stream(

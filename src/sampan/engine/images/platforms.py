@@ -11,7 +11,6 @@ import msgspec
 
 from sampan.engine.images.users import ImageUsers
 from sampan.errors import DataLoss, NotFound
-from sampan.lib.dataclass import dataclass
 from sampan.lib.go import gotime
 from sampan.oci.descriptor import Descriptor
 from sampan.oci.descriptor import Platform as ImagePlatform
@@ -33,8 +32,7 @@ from sampan.wire.images import (
 )
 
 
-@dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class PlatformViews(StoreUser):
+class PlatformViews(StoreUser, kw_only=True):
     """Describes the manifests of images; its methods block."""
 
     users: ImageUsers

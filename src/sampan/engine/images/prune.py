@@ -11,7 +11,6 @@ from sampan.engine.images.remove import ImageRemover, RemovalReport
 from sampan.engine.images.steps import BuildSteps
 from sampan.engine.images.users import ImageUsers
 from sampan.errors import Conflict, NotFound
-from sampan.lib.dataclass import dataclass
 from sampan.lib.ids import short
 from sampan.store.images import Image
 from sampan.store.storage import StoreUser
@@ -22,8 +21,7 @@ FILTERS = ("dangling", "label", "label!", "until")
 AT_ONCE = 32  # images in one commit: it must fit into the log's reserve, as in store/gc.py
 
 
-@dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class ImagePruner(StoreUser):
+class ImagePruner(StoreUser, kw_only=True):
     remover: ImageRemover
     steps: BuildSteps
     users: ImageUsers

@@ -14,11 +14,12 @@ import asyncio
 from collections.abc import Iterable, Sequence
 from typing import Protocol
 
+from msgspec import Struct, field
+
 from sampan.engine.images.events import ImageEvents
 from sampan.engine.images.layers import list_chain_ids, measure_layer
 from sampan.engine.images.users import ImageUser, ImageUsers
 from sampan.errors import Conflict, InvalidArgument
-from sampan.lib.dataclass import dataclass, field
 from sampan.lib.ids import short
 from sampan.oci.descriptor import Platform
 from sampan.oci.digest import ChainId, Digest
@@ -56,28 +57,25 @@ class ImageInUse(Conflict):
         super().__init__(f"conflict: unable to delete {short(image)} ({how}) - {reason}")
 
 
-@dataclass(slots=True)
-class RemovalReport:
+class RemovalReport(Struct):
     """The names, images and bytes that one request removed, in order."""
 
     records: list[DeleteItem] = field(default_factory=list)
     freed_bytes: int = 0
 
 
-@dataclass(frozen=True, slots=True)
-class ReleasedLayers:
+class ReleasedLayers(Struct, frozen=True):
     """The layers that only a removed image had, the highest first."""
 
     chains: Sequence[ChainId] = ()
     size_bytes: int = 0
 
 
-@dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class ImageRemover(StoreUser):
+class ImageRemover(StoreUser, kw_only=True):
     users: ImageUsers
     events: ImageEvents
     garbage: Garbage
-    _lock: asyncio.Lock = field(default_factory=asyncio.Lock, init=False)
+    _lock: asyncio.Lock = field(default_factory=asyncio.Lock)
 
     async def remove(
         self,

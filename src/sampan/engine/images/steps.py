@@ -9,7 +9,6 @@ from contextlib import suppress
 
 import msgspec
 
-from sampan.lib.dataclass import dataclass
 from sampan.oci.digest import Digest
 from sampan.store.images import Image
 from sampan.store.metadata import Documents
@@ -23,8 +22,7 @@ class _Entry(msgspec.Struct, frozen=True):
     image: Digest
 
 
-@dataclass(frozen=True, slots=True)
-class BuildSteps:
+class BuildSteps(msgspec.Struct, frozen=True):
     """`cache` has the documents of the build cache."""
 
     cache: Documents

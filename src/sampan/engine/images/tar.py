@@ -4,6 +4,8 @@ import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Sequence
 from contextlib import aclosing
 
+from msgspec import Struct
+
 from sampan.engine.images.changes import apply_changes
 from sampan.engine.images.events import ImageEvents
 from sampan.engine.images.new_layer import LayerAdder
@@ -23,7 +25,6 @@ from sampan.engine.images.remote.url_archive import (
 from sampan.engine.images.tag import Tagger, parse_new_name
 from sampan.errors import InvalidArgument, SampanError
 from sampan.lib.concurrency.thread_streams import ThreadOutlet, stream_from_thread, stream_to_thread
-from sampan.lib.dataclass import dataclass
 from sampan.lib.go import gotime
 from sampan.lib.ids import short
 from sampan.lib.web.url_secrets import hide_in_address
@@ -40,8 +41,7 @@ from sampan.store.storage import StoreUser
 from sampan.wire.progress import Progress, failure
 
 
-@dataclass(frozen=True, slots=True)
-class _Wanted:
+class _Wanted(Struct, frozen=True):
     """The config, history and name of an image that is being imported."""
 
     spec: ImageSpec
@@ -49,8 +49,7 @@ class _Wanted:
     reference: Reference | None
 
 
-@dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class Importer(StoreUser):
+class Importer(StoreUser, kw_only=True):
     archives: RemoteArchives
     tagger: Tagger
     events: ImageEvents
@@ -110,8 +109,7 @@ class Importer(StoreUser):
         return image
 
 
-@dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class Loader(StoreUser):
+class Loader(StoreUser, kw_only=True):
     events: ImageEvents
 
     async def load(
@@ -146,8 +144,7 @@ class Loader(StoreUser):
                 yield failure(StorageFailed(what="failed to load image", error=error).message)
 
 
-@dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class Saver(StoreUser):
+class Saver(StoreUser, kw_only=True):
     events: ImageEvents
 
     async def save(

@@ -3,12 +3,12 @@
 from collections.abc import Sequence
 from typing import Protocol
 
-from sampan.lib.dataclass import dataclass
+from msgspec import Struct
+
 from sampan.oci.digest import Digest
 
 
-@dataclass(frozen=True, slots=True)
-class ImageUser:
+class ImageUser(Struct, frozen=True):
     container_id: str
     running: bool
 

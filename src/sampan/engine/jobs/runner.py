@@ -13,6 +13,8 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Any
 
+from msgspec.structs import replace
+
 from sampan.engine.containers.create.create import Creator
 from sampan.engine.containers.run.remove import Remover
 from sampan.engine.containers.run.start import ContainerStarter
@@ -22,7 +24,6 @@ from sampan.engine.jobs.spec import LABELS, RUNS_KEPT
 from sampan.engine.jobs.store import JobRecord, JobStore
 from sampan.errors import Conflict, NotFound, NotModified, SampanError
 from sampan.lib.concurrency.clock import NANOS, Clock
-from sampan.lib.dataclass import dataclass, replace
 from sampan.lib.ids import ContainerId, random_id, short
 from sampan.lib.log import fields
 from sampan.rpc import jobs
@@ -36,8 +37,7 @@ LOOK_NS = 60 * NANOS  # clocks are set, machines sleep
 RETRY_NS = 5 * NANOS  # after a failure of the disk
 
 
-@dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class JobMeans(ContainerVerb):
+class JobMeans(ContainerVerb, kw_only=True):
     """The parts that all jobs use. `find_next` takes a cron text, a time zone and a moment."""
 
     store: JobStore

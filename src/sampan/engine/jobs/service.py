@@ -4,12 +4,13 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Any
 
+from msgspec.structs import replace
+
 from sampan.engine.containers.create.names import check_name, random_name
 from sampan.engine.jobs.runner import JobMeans, JobRunner
 from sampan.engine.jobs.spec import choose, hash_spec
 from sampan.engine.jobs.store import JobRecord
 from sampan.errors import AlreadyExists, Conflict, InvalidArgument, NotFound
-from sampan.lib.dataclass import replace
 from sampan.lib.ids import random_id
 from sampan.rpc import jobs
 from sampan.rpc.calls import failure

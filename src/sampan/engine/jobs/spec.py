@@ -4,10 +4,10 @@ import hashlib
 from typing import Any
 
 import msgspec
+from msgspec.structs import replace
 
 from sampan.engine.containers.create.validate import check_request
 from sampan.errors import InvalidArgument
-from sampan.lib.dataclass import replace
 from sampan.rpc.jobs import JobSchedule, JobSpec, JobTrigger
 from sampan.wire import codec
 from sampan.wire.buildkit.protobuf import encode

@@ -7,8 +7,9 @@ kept/<time>/<job id>                a removed job whose runs were kept
 
 from contextlib import suppress
 
+from msgspec import Struct
+
 from sampan.errors import NotFound
-from sampan.lib.dataclass import dataclass
 from sampan.rpc.jobs import JobInfo, JobRun
 from sampan.store.metadata import Documents
 from sampan.wire.buildkit.protobuf import Message, decode, encode, message, text
@@ -16,7 +17,6 @@ from sampan.wire.buildkit.protobuf import Message, decode, encode, message, text
 HISTORIES_KEPT = 1000  # of removed jobs: each `compose run` of a job leaves one
 
 
-@dataclass(slots=True)
 class JobRecord(Message):
     """A job, and the decisions about it that the next daemon must carry out.
 
@@ -29,8 +29,7 @@ class JobRecord(Message):
     removal: str = text(3)
 
 
-@dataclass(frozen=True, slots=True)
-class JobStore:
+class JobStore(Struct, frozen=True):
     documents: Documents
 
     def load(self) -> list[JobRecord]:

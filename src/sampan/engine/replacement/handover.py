@@ -7,6 +7,8 @@ changed back if the commit fails; after a kill the next daemon writes all rules 
 from collections.abc import Mapping
 from functools import partial
 
+from msgspec.structs import replace
+
 from sampan.engine.containers import record
 from sampan.engine.containers.create.ports import list_port_requests
 from sampan.engine.containers.record import Container, Succession
@@ -14,7 +16,6 @@ from sampan.engine.containers.run.networking import Networking
 from sampan.engine.containers.verb import ContainerVerb
 from sampan.engine.replacement.readiness import check_predecessor
 from sampan.errors import Conflict
-from sampan.lib.dataclass import dataclass, replace
 from sampan.lib.go import gotime
 from sampan.lib.ids import ContainerId
 from sampan.network.endpoints import list_container_names
@@ -23,8 +24,7 @@ from sampan.network.model import PublishedPort, SandboxEndpoint
 Endpoints = Mapping[str, SandboxEndpoint]  # by the endpoint's id
 
 
-@dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class ContainerHandover(ContainerVerb):
+class ContainerHandover(ContainerVerb, kw_only=True):
     networking: Networking
 
     async def commit(self, old_id: ContainerId, new_id: ContainerId, drain_s: float) -> Container:

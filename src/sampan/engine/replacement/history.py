@@ -10,11 +10,11 @@ import time
 from collections.abc import Sequence
 
 import msgspec
+from msgspec import field
 
 from sampan.engine.containers.record import RETIRED, Container
 from sampan.engine.containers.verb import ContainerVerb
 from sampan.engine.events import EngineEvent
-from sampan.lib.dataclass import dataclass, field
 from sampan.lib.ids import short
 from sampan.store.metadata import Documents
 from sampan.wire.containers import CreateRequest, NetworkingRequest
@@ -25,13 +25,12 @@ KEPT = 10
 _PROJECT = "com.docker.compose.project"
 
 
-@dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class ProjectHistories(ContainerVerb):
+class ProjectHistories(ContainerVerb, kw_only=True):
     """The histories of all projects. Call `load` before anything else."""
 
     documents: Documents
-    _changes: dict[str, Sequence[ProjectChange]] = field(default_factory=dict, init=False)
-    _writing: asyncio.Lock = field(default_factory=asyncio.Lock, init=False)
+    _changes: dict[str, Sequence[ProjectChange]] = field(default_factory=dict)
+    _writing: asyncio.Lock = field(default_factory=asyncio.Lock)
 
     async def load(self) -> None:
         for project, body in await self.workers.run(self.documents.all):

@@ -2,19 +2,19 @@
 
 from collections.abc import Iterable, Mapping
 
+from msgspec import Struct
+
 from sampan.engine.containers.create.ports import list_port_requests
 from sampan.engine.containers.create.validate import parse_container_mode
 from sampan.engine.containers.record import Container
 from sampan.errors import InvalidArgument
-from sampan.lib.dataclass import dataclass
 from sampan.lib.go.goduration import parse_duration_ns
 from sampan.lib.go.gotime import NANOS
 from sampan.lib.labels import UPDATE_SETTING
 from sampan.network.model import BRIDGE, HOST, NULL_DRIVER
 
 
-@dataclass(frozen=True, slots=True)
-class ReplacePolicy:
+class ReplacePolicy(Struct, frozen=True):
     stop_first: bool
     share_volumes: bool
     drain_s: float  # for the old container's connections

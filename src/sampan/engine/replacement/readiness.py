@@ -5,6 +5,8 @@ from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
 
+from msgspec import Struct
+
 from sampan.engine.containers.create.ports import list_port_requests
 from sampan.engine.containers.live import WaitOutcome
 from sampan.engine.containers.record import HEALTH_HEALTHY, Container
@@ -12,15 +14,13 @@ from sampan.engine.containers.registry import ContainerRegistry
 from sampan.engine.containers.verb import ContainerVerb
 from sampan.engine.replacement.policy import ReplacePolicy
 from sampan.errors import Conflict
-from sampan.lib.dataclass import dataclass
 from sampan.lib.go import gotime
 
 LOOK_S = 0.1
 _LISTEN, _ENDED = "0A", ("06", "07")  # TCP states in /proc/net/tcp; TIME_WAIT and CLOSE
 
 
-@dataclass(frozen=True, slots=True)
-class SocketCensus:
+class SocketCensus(Struct, frozen=True):
     """The TCP ports on which others can reach a container, and its connections on them."""
 
     listening: frozenset[int]
@@ -62,8 +62,7 @@ def check_predecessor(new: Container, registry: ContainerRegistry) -> None:
         raise Conflict("the old container was stopped meanwhile")
 
 
-@dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class ReadinessWatch(ContainerVerb):
+class ReadinessWatch(ContainerVerb, kw_only=True):
     async def await_ready(
         self,
         new: Container,

@@ -16,6 +16,8 @@ from contextlib import suppress
 from functools import partial
 
 import msgspec
+from msgspec import Struct, field
+from msgspec.structs import replace
 
 from sampan.engine.containers import record
 from sampan.engine.containers.create.create import Creator, PlannedContainer
@@ -30,7 +32,6 @@ from sampan.engine.replacement.handover import ContainerHandover
 from sampan.engine.replacement.policy import ReplacePolicy, explain_stop_first, read_policy
 from sampan.engine.replacement.readiness import ReadinessWatch, count_sockets
 from sampan.errors import Conflict, NotFound, NotModified, SampanError, Unsupported
-from sampan.lib.dataclass import dataclass, field, replace
 from sampan.lib.ids import ContainerId, short
 from sampan.lib.log import fields
 from sampan.wire.containers import CreateRequest
@@ -57,8 +58,7 @@ async def _ignore_stage(_stage: str, _container: Container, _detail: str) -> Non
     return
 
 
-@dataclass(frozen=True, slots=True)
-class ReplaceOptions:
+class ReplaceOptions(Struct, frozen=True):
     """`image_id` stands in for the request's image, whose name the container still shows."""
 
     platform: str | None = None
@@ -71,8 +71,7 @@ class ReplaceOptions:
 _USUAL = ReplaceOptions()
 
 
-@dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class Replacer(ContainerVerb):
+class Replacer(ContainerVerb, kw_only=True):
     creator: Creator
     starter: ContainerStarter
     stopper: Stopper
@@ -80,7 +79,7 @@ class Replacer(ContainerVerb):
     logs: LogReading
     watch: ReadinessWatch
     handover: ContainerHandover
-    _busy: set[ContainerId] = field(default_factory=set, init=False)
+    _busy: set[ContainerId] = field(default_factory=set)
 
     async def replace(
         self, text: str, request: CreateRequest, options: ReplaceOptions = _USUAL

@@ -8,7 +8,6 @@ from contextvars import ContextVar
 import msgspec
 
 from sampan.errors import InvalidArgument
-from sampan.lib.dataclass import dataclass
 from sampan.lib.go.goduration import parse_duration_ns
 from sampan.lib.go.gotime import NANOS
 from sampan.lib.units import parse_size_bytes
@@ -37,8 +36,7 @@ class TrashEntry(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     anonymous: bool = False
 
 
-@dataclass(frozen=True, slots=True)
-class TrashLimits:
+class TrashLimits(msgspec.Struct, frozen=True):
     keep_ns: int
     max_share: float = 0.0  # of the disk
     max_bytes: int = 0

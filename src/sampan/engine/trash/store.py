@@ -23,15 +23,16 @@ from pathlib import Path
 from typing import Any, Protocol
 
 import msgspec
+from msgspec import field
 
 from sampan.engine.trash import rules
 from sampan.engine.trash.rules import CONTAINER, VOLUME, TrashEntry, TrashLimits
 from sampan.errors import SampanError
 from sampan.lib.concurrency.cleanup import attempt
 from sampan.lib.concurrency.workers import Workers
-from sampan.lib.dataclass import dataclass, field
 from sampan.lib.go import gotime
 from sampan.lib.log import fields
+from sampan.lib.structs import Collaborator
 from sampan.store.disk import measure_allocated
 from sampan.store.metadata import Documents
 from sampan.store.snapshots import Snapshotter
@@ -49,8 +50,7 @@ class _Document(msgspec.Struct, frozen=True):
     record: msgspec.Raw
 
 
-@dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class Trash:
+class Trash(Collaborator, kw_only=True):
     documents: Documents
     snapshots: Snapshotter
     homes: Path

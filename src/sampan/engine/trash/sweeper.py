@@ -12,13 +12,15 @@ from collections.abc import Callable
 from contextlib import suppress
 from math import inf
 
+from msgspec import field
+
 from sampan.engine.trash import rules
 from sampan.engine.trash.store import Trash
 from sampan.errors import SampanError
 from sampan.lib.concurrency.workers import Workers
-from sampan.lib.dataclass import dataclass, field
 from sampan.lib.go import gotime
 from sampan.lib.log import fields
+from sampan.lib.structs import Collaborator
 from sampan.store.gc import GarbageCollector
 from sampan.store.images import ImageStore
 from sampan.store.trees.members import is_full
@@ -30,15 +32,14 @@ _SHORTEST_PAUSE_S, _LONGEST_PAUSE_S = 0.1, 30.0
 _CALM_S = 2.0  # between a removal and measuring it
 
 
-@dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class TrashSweeper:
+class TrashSweeper(Collaborator, kw_only=True):
     trash: Trash
     images: ImageStore
     garbage: GarbageCollector
     workers: Workers
-    _changed: asyncio.Event = field(default_factory=asyncio.Event, init=False)
-    _looking: asyncio.Lock = field(default_factory=asyncio.Lock, init=False)
-    _looked_s: float = field(default=0.0, init=False)
+    _changed: asyncio.Event = field(default_factory=asyncio.Event)
+    _looking: asyncio.Lock = field(default_factory=asyncio.Lock)
+    _looked_s: float = 0.0
 
     async def keep_limits(self) -> None:
         """Delete entries as they get too old or too many, until cancelled."""

@@ -11,6 +11,8 @@ from contextlib import ExitStack
 from pathlib import Path
 
 import msgspec
+from msgspec import field
+from msgspec.structs import replace
 
 from sampan.engine.containers import record
 from sampan.engine.containers.create.names import check_name
@@ -22,7 +24,6 @@ from sampan.engine.trash.rules import CONTAINER, NETWORK, VOLUME, TrashEntry
 from sampan.engine.trash.store import Trash
 from sampan.engine.volumes import Volumes
 from sampan.errors import Conflict, InvalidArgument, NotFound
-from sampan.lib.dataclass import dataclass, field, replace
 from sampan.lib.go import gotime
 from sampan.lib.ids import short
 from sampan.network.model import LocalNetwork
@@ -40,12 +41,11 @@ class NameTakenAgain(Conflict):
         )
 
 
-@dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class TrashVerbs(ContainerVerb):
+class TrashVerbs(ContainerVerb, kw_only=True):
     trash: Trash
     volumes: Volumes
     networks: LocalNetworks
-    _restoring: asyncio.Lock = field(default_factory=asyncio.Lock, init=False)
+    _restoring: asyncio.Lock = field(default_factory=asyncio.Lock)
 
     async def settle(self) -> None:
         """Drop the entries of networks that exist, as a crash leaves them. At start."""

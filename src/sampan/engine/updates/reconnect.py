@@ -16,6 +16,8 @@ from functools import partial
 from pathlib import Path
 
 import msgspec
+from msgspec import field
+from msgspec.structs import replace
 
 from sampan.engine.containers.create.validate import parse_container_mode
 from sampan.engine.containers.record import HEALTH_STARTING, Container, NetworkShare
@@ -24,7 +26,6 @@ from sampan.engine.containers.run.dependencies import needs
 from sampan.engine.containers.run.stop import Stopper
 from sampan.engine.containers.verb import ContainerVerb
 from sampan.errors import NotModified, SampanError
-from sampan.lib.dataclass import dataclass, field, replace
 from sampan.lib.go import gotime
 from sampan.lib.ids import ContainerId
 from sampan.lib.log import fields
@@ -38,8 +39,7 @@ LOOK_AGAIN_S = 0.2
 NAMES_KEPT = 8
 
 
-@dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class Reconnector(ContainerVerb):
+class Reconnector(ContainerVerb, kw_only=True):
     stopper: Stopper
     _due: set[ContainerId] = field(default_factory=set)
     _active: set[ContainerId] = field(default_factory=set)

@@ -8,8 +8,10 @@ many have followed it.
 import re
 from collections.abc import Collection, Iterable, Mapping, Sequence
 
+from msgspec import Struct
+from msgspec.structs import replace
+
 from sampan.errors import InvalidArgument
-from sampan.lib.dataclass import dataclass, replace
 from sampan.lib.go.goduration import UNITS_NS, parse_duration_ns
 from sampan.lib.labels import COOLDOWN, UPDATE, UPDATE_WINDOW
 from sampan.oci.digest import Digest
@@ -20,8 +22,7 @@ _WINDOW = re.compile(r"([01]?\d|2[0-3]):([0-5]\d)-([01]?\d|2[0-3]|24(?=:00)):([0
 _FIXED_NUMBERS = {"minor": 1, "patch": 2}
 
 
-@dataclass(frozen=True, slots=True)
-class UpdateRule:
+class UpdateRule(Struct, frozen=True):
     """`tags` matches the tags that may replace the present one; None allows only that one."""
 
     tags: re.Pattern[str] | None
@@ -29,8 +30,7 @@ class UpdateRule:
     window: str
 
 
-@dataclass(frozen=True, slots=True)
-class Sighting:
+class Sighting(Struct, frozen=True):
     """A release, with the first and the last time at which it was the newest."""
 
     tag: str

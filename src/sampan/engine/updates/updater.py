@@ -18,6 +18,8 @@ from contextlib import aclosing, suppress
 from pathlib import Path
 
 import msgspec
+from msgspec import field
+from msgspec.structs import replace
 
 from sampan.engine.containers.create.validate import parse_container_mode
 from sampan.engine.containers.record import Container
@@ -31,7 +33,6 @@ from sampan.engine.updates.reconnect import COMPOSE, list_names
 from sampan.engine.updates.releases import Releases, read_credentials
 from sampan.engine.updates.rules import Sighting, UpdateRule
 from sampan.errors import SampanError, Unsupported
-from sampan.lib.dataclass import dataclass, field, replace
 from sampan.lib.go import gotime
 from sampan.lib.ids import ContainerId, short
 from sampan.lib.labels import UPDATE
@@ -54,8 +55,7 @@ RECONNECTED_S = 120.0  # for a container whose network's owner has just been rep
 KEPT_NS = 90 * 86400 * gotime.NANOS  # the history of a subject that no longer exists
 
 
-@dataclass(frozen=True, slots=True)
-class UpdateSettings:
+class UpdateSettings(msgspec.Struct, frozen=True):
     interval_ns: int
     window: str
     logins: Path
@@ -80,8 +80,7 @@ class _History(msgspec.Struct):
     untagged: Sighting | None = None
 
 
-@dataclass(frozen=True, slots=True)
-class _Watched:
+class _Watched(msgspec.Struct, frozen=True):
     container: Container
     subject: str
     reference: Reference  # with a tag, without a digest
@@ -91,8 +90,7 @@ class _Watched:
 _Newest = dict[object, tuple[Sighting, Collection[str]]]  # a round's answers, with the allowed tags
 
 
-@dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class ImageUpdater(ContainerVerb):
+class ImageUpdater(ContainerVerb, kw_only=True):
     settings: Callable[[], UpdateSettings]
     releases: Releases
     images: ImageStore

@@ -13,6 +13,7 @@ import uuid
 from collections.abc import Sequence
 from typing import Any
 
+from msgspec import Struct
 from sqlalchemy import ColumnElement, Connection, Row, Select, delete, insert, select, update
 
 from sampan.errors import Denied, NotFound
@@ -23,13 +24,11 @@ from sampan.hub.accounts.permissions import TokenScope
 from sampan.hub.accounts.schema import access_tokens
 from sampan.hub.audit.entries import note
 from sampan.hub.db.rows import count_rows, get_namespace_name, make_record
-from sampan.lib.dataclass import dataclass
 
 LABEL_MOST = 100
 
 
-@dataclass(frozen=True, slots=True)
-class AccessToken:
+class AccessToken(Struct, frozen=True):
     id: str
     account_id: int
     label: str

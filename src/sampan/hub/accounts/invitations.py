@@ -9,6 +9,7 @@ import time
 import uuid
 from collections.abc import Sequence
 
+from msgspec import Struct
 from sqlalchemy import Connection, delete, select
 
 from sampan.errors import Denied, InvalidArgument, NotFound
@@ -24,11 +25,9 @@ from sampan.hub.audit.entries import note
 from sampan.hub.audit.senders import get_sender
 from sampan.hub.db.rows import get_record, make_record
 from sampan.hub.db.schema import namespaces
-from sampan.lib.dataclass import dataclass
 
 
-@dataclass(frozen=True, slots=True)
-class Invited:
+class Invited(Struct, frozen=True):
     """An invitation with its organisation's name, which is "" for an invitation to the hub."""
 
     link: OneTimeLink

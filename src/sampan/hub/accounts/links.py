@@ -10,6 +10,7 @@ An account's links end when its e-mail address changes, a password link also wit
 import time
 import uuid
 
+from msgspec import Struct
 from sqlalchemy import Connection, delete, insert, select, update
 
 from sampan.errors import NotFound
@@ -19,14 +20,12 @@ from sampan.hub.accounts.users import Account, find_by_id, set_password
 from sampan.hub.audit.entries import note
 from sampan.hub.audit.senders import Asker, get_sender
 from sampan.hub.db.rows import get_record
-from sampan.lib.dataclass import dataclass
 
 CONFIRM, PASSWORD, INVITATION = "confirm", "password", "invitation"
 LIFE_S = {CONFIRM: 3 * 24 * 3600, PASSWORD: 3600, INVITATION: 7 * 24 * 3600}
 
 
-@dataclass(frozen=True, slots=True)
-class OneTimeLink:
+class OneTimeLink(Struct, frozen=True):
     id: str
     kind: str
     account_id: int | None

@@ -21,6 +21,7 @@ from collections.abc import Callable
 from typing import Protocol
 from weakref import WeakValueDictionary
 
+from msgspec import Struct, field
 from sqlalchemy import Connection
 
 from sampan.errors import Unauthenticated
@@ -33,7 +34,7 @@ from sampan.hub.accounts.users import Account, Principal
 from sampan.hub.audit.entries import note
 from sampan.hub.audit.senders import Asker, get_sender
 from sampan.hub.db.engine import HubDatabase
-from sampan.lib.dataclass import dataclass, field
+from sampan.lib.structs import Collaborator
 
 REMEMBERED_S = 60.0
 REMEMBERED = 1000
@@ -46,8 +47,7 @@ class WrongCredentials(Unauthenticated):
         super().__init__(reason or "incorrect username or password")
 
 
-@dataclass(frozen=True, slots=True)
-class LoginAttempt:
+class LoginAttempt(Struct, frozen=True):
     """Credentials to check, the client's `address`, and the `url` at which it reached the hub."""
 
     name: str
@@ -66,8 +66,7 @@ class PasswordDirectory(Protocol):
         """Return the account if the password is right. Raises Unavailable, Unauthenticated."""
 
 
-@dataclass(slots=True, eq=False, repr=False, kw_only=True)
-class Authenticator:
+class Authenticator(Collaborator, kw_only=True):
     """Checks credentials and issues sessions and tokens. Blocking and thread-safe."""
 
     database: HubDatabase

@@ -11,6 +11,7 @@ import uuid
 from collections.abc import Sequence
 from typing import Any
 
+from msgspec import Struct
 from sqlalchemy import Connection, Row, delete, insert, select, update
 
 from sampan.hub.accounts import limits
@@ -26,13 +27,11 @@ from sampan.hub.audit.entries import note
 from sampan.hub.audit.senders import get_sender
 from sampan.hub.db.rows import count_rows, make_record
 from sampan.hub.db.schema import ORGANISATION, namespaces
-from sampan.lib.dataclass import dataclass
 
 OWN = "builds"  # in the place of a token's id: only what the hub has signed can say it
 
 
-@dataclass(frozen=True, slots=True)
-class OrganisationToken:
+class OrganisationToken(Struct, frozen=True):
     id: str
     organisation_id: int
     label: str

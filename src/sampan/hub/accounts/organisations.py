@@ -9,6 +9,7 @@ of the images without a namespace in their name; only an administrator makes it.
 
 from typing import Any
 
+from msgspec import Struct
 from sqlalchemy import Connection, Select, delete, insert, select, update
 
 from sampan.errors import Denied, NotFound
@@ -32,11 +33,9 @@ from sampan.hub.accounts.users import Account, Principal, list_by_ids
 from sampan.hub.audit.entries import note
 from sampan.hub.db.rows import find_record, get_namespace_name, list_records, make_record
 from sampan.hub.db.schema import ORGANISATION, namespaces
-from sampan.lib.dataclass import dataclass
 
 
-@dataclass(frozen=True, slots=True)
-class Organisation:
+class Organisation(Struct, frozen=True):
     id: int
     name: str
     full_name: str
@@ -45,8 +44,7 @@ class Organisation:
     needs_codes: bool = False  # of its people: two-factor ones
 
 
-@dataclass(frozen=True, slots=True)
-class OrganisationMember:
+class OrganisationMember(Struct, frozen=True):
     account_id: int
     name: str
     full_name: str

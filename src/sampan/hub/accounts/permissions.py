@@ -17,7 +17,7 @@ that is switched off has the rights of a stranger. An organisation's member gets
 
 from enum import IntEnum, StrEnum
 
-from sampan.lib.dataclass import dataclass
+from msgspec import Struct
 
 
 class Level(IntEnum):
@@ -82,8 +82,7 @@ NEEDS = {
 }
 
 
-@dataclass(frozen=True, slots=True)
-class Standing:
+class Standing(Struct, frozen=True):
     """The facts about one caller and one repository.
 
     `owner`: the namespace is the caller's own account. `org_role`: theirs in the organisation that
@@ -101,8 +100,7 @@ class Standing:
     scope: TokenScope | None = None
 
 
-@dataclass(frozen=True, slots=True)
-class AccessDecision:
+class AccessDecision(Struct, frozen=True):
     """The answer about one right; `hidden`: a refusal must look as if there were no repository."""
 
     allowed: bool

@@ -8,18 +8,17 @@ Used storage is the namespace's manifests and blobs, each blob counted once. Con
 released doesn't count (v2/releases.py).
 """
 
+from msgspec import Struct
 from sqlalchemy import Connection, func, select, update
 
 from sampan.errors import Denied
 from sampan.hub.db.schema import USER, blobs, manifests, namespaces, repositories, repository_blobs
 from sampan.hub.v2.releases import is_counted
-from sampan.lib.dataclass import dataclass
 
 UNLIMITED = 0  # in the table
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class DefaultQuotas:
+class DefaultQuotas(Struct, frozen=True, kw_only=True):
     """The default quotas; `private_repositories` counts for each account and organisation."""
 
     private_repositories: int | None = None

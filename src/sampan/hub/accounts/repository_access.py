@@ -6,6 +6,7 @@ condition of a query, for lists. The two must agree: tests compare them over the
 
 from typing import Any
 
+from msgspec import Struct
 from sqlalchemy import (
     ColumnElement,
     Connection,
@@ -43,11 +44,9 @@ from sampan.hub.accounts.users import Account, Principal
 from sampan.hub.db.rows import find_record
 from sampan.hub.db.schema import namespaces, repositories
 from sampan.hub.v2.repositories import find_id
-from sampan.lib.dataclass import dataclass
 
 
-@dataclass(frozen=True, slots=True)
-class HubRepository:
+class HubRepository(Struct, frozen=True):
     id: int
     namespace_id: int
     namespace: str
@@ -71,8 +70,7 @@ class HubRepository:
         return self.path.removeprefix(f"{OFFICIAL}/")
 
 
-@dataclass(frozen=True, slots=True)
-class Seen:
+class Seen(Struct, frozen=True):
     """A repository together with one caller's rights on it."""
 
     repository: HubRepository

@@ -7,7 +7,7 @@ pull, push, delete; `*` stands for all three.
 
 from collections.abc import Iterable
 
-from sampan.lib.dataclass import dataclass
+from msgspec import Struct
 
 PULL, PUSH, DELETE, ALL = "pull", "push", "delete", "*"
 ACTIONS = (PULL, PUSH, DELETE)
@@ -17,8 +17,7 @@ MOST_SCOPES = 20  # one for the repository and some to mount from
 NAME_MOST = 255
 
 
-@dataclass(frozen=True, slots=True)
-class Grant:
+class Grant(Struct, frozen=True):
     """One entry of a token's access list, or of a request for one."""
 
     type: str

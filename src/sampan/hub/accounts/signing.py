@@ -25,11 +25,11 @@ from typing import Any
 import jwt
 from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
+from msgspec import Struct
 
 from sampan.errors import DataLoss, Unauthenticated
 from sampan.hub.accounts.scopes import Grant
 from sampan.lib.atomicfile import write_atomic
-from sampan.lib.dataclass import dataclass
 
 KEY_FILE = "token-key.pem"
 ALGORITHM = "EdDSA"
@@ -48,8 +48,7 @@ class BadSignedToken(Unauthenticated):
         super().__init__(f"invalid token: {reason}")
 
 
-@dataclass(frozen=True, slots=True)
-class Claims:
+class Claims(Struct, frozen=True):
     """The content of a checked token. `subject` is the account's name, "" for anonymous."""
 
     subject: str

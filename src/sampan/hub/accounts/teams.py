@@ -2,6 +2,7 @@
 
 from typing import Any
 
+from msgspec import Struct
 from sqlalchemy import Connection, Select, delete, func, insert, select, update
 
 from sampan.errors import AlreadyExists, Conflict, NotFound
@@ -13,11 +14,9 @@ from sampan.hub.accounts.users import Account
 from sampan.hub.audit.entries import note, note_repository
 from sampan.hub.db.rows import find_record, get_namespace_name, has_rows, list_records
 from sampan.hub.db.schema import namespaces, repositories
-from sampan.lib.dataclass import dataclass
 
 
-@dataclass(frozen=True, slots=True)
-class Team:
+class Team(Struct, frozen=True):
     id: int
     organisation_id: int
     name: str
@@ -25,8 +24,7 @@ class Team:
     members: int
 
 
-@dataclass(frozen=True, slots=True)
-class RepositoryRole:
+class RepositoryRole(Struct, frozen=True):
     """A collaborator's or a team's role on one repository."""
 
     name: str

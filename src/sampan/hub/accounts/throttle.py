@@ -14,8 +14,9 @@ import time
 from collections import OrderedDict, deque
 from collections.abc import Callable
 
+from msgspec import Struct
+
 from sampan.errors import Denied
-from sampan.lib.dataclass import dataclass
 
 FREE_ACCOUNT = 5
 FREE_ADDRESS = 30
@@ -73,8 +74,7 @@ def make_address_key(address: str) -> str:
     return str(ipaddress.ip_network((found, 64), strict=False))
 
 
-@dataclass(slots=True)
-class _Failures:
+class _Failures(Struct):
     count: int
     last_s: float
 

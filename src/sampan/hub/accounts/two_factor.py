@@ -33,8 +33,8 @@ from sampan.hub.audit.entries import note
 from sampan.hub.audit.senders import Asker
 from sampan.hub.automation.sealing import SecretSealer
 from sampan.hub.db.engine import HubDatabase
-from sampan.lib.dataclass import dataclass
 from sampan.lib.log import fields
+from sampan.lib.structs import Collaborator
 
 log = logging.getLogger(__name__)
 
@@ -171,8 +171,7 @@ def turn_off(connection: Connection, account: Account) -> None:
     note(connection, "user.codes.off", account.name)
 
 
-@dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class SecondStep:
+class SecondStep(Collaborator, kw_only=True):
     """Issues tickets and checks codes. Blocking and thread-safe."""
 
     database: HubDatabase

@@ -8,6 +8,7 @@ import secrets
 import time
 from typing import Any
 
+from msgspec import Struct
 from sqlalchemy import ColumnElement, Connection, Select, func, insert, or_, select, update
 
 from sampan.errors import Conflict, NotFound
@@ -34,11 +35,9 @@ from sampan.hub.accounts.schema import accounts
 from sampan.hub.audit.entries import note
 from sampan.hub.db.rows import find_record, get_namespace_name, list_page, list_records, make_record
 from sampan.hub.db.schema import USER, namespaces
-from sampan.lib.dataclass import dataclass
 
 
-@dataclass(frozen=True, slots=True)
-class Account:
+class Account(Struct, frozen=True):
     id: int
     name: str
     full_name: str
@@ -73,8 +72,7 @@ class Account:
         return self.by_oidc and not self.by_ldap and self.password_hash is None
 
 
-@dataclass(frozen=True, slots=True)
-class Principal:
+class Principal(Struct, frozen=True):
     """The sender of a request: an account (None: anonymous), perhaps under an access token.
 
     `scope`, `token_id` and `limits` are the token's; without one they are None, "" and empty.

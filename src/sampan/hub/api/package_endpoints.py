@@ -1,12 +1,12 @@
 """Packages of images for programs: those of one tag, and the images that have one."""
 
+from msgspec.structs import asdict
 from sqlalchemy import Connection
 
 from sampan.errors import InvalidArgument, NotFound
 from sampan.hub.api.calls import ApiCall, Json
 from sampan.hub.contents.search import ScanResult, check_nothing, find_images, find_inventory
 from sampan.hub.repositories import tags
-from sampan.lib.dataclass import asdict
 
 
 async def list_packages(call: ApiCall) -> Json:

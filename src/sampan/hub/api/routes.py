@@ -12,6 +12,7 @@ from functools import partial
 from inspect import iscoroutinefunction
 
 from aiohttp import web
+from msgspec import Struct
 
 from sampan.errors import Internal, NotFound, SampanError, Unsupported
 from sampan.hub.accounts.names import RESERVED
@@ -29,15 +30,13 @@ from sampan.hub.api import webhook_endpoints as webhook
 from sampan.hub.api.calls import ApiCall, answer, answer_error, authenticate
 from sampan.hub.audit.senders import identify
 from sampan.hub.services import HubServices
-from sampan.lib.dataclass import dataclass
 
 log = logging.getLogger(__name__)
 
 Handler = Callable[..., object]  # see exchange.py; returns a response, or its body (None: empty)
 
 
-@dataclass(frozen=True, slots=True)
-class ApiRoute:
+class ApiRoute(Struct, frozen=True):
     """One route. An `open` one ignores credentials, so a stale token can't prevent a login; one
     that `looks` only reads, although its method is POST.
     """

@@ -12,12 +12,12 @@ from datetime import UTC, datetime
 from typing import Any
 
 import msgspec
+from msgspec import Struct
 from sqlalchemy import ColumnElement, Connection, Row, delete, func, insert, select, true, union_all
 
 from sampan.hub.accounts.schema import access_tokens, organisation_tokens
 from sampan.hub.audit.senders import Asker, get_sender
 from sampan.hub.db.schema import audit_log, namespaces, repositories
-from sampan.lib.dataclass import dataclass
 
 # action -> what it is called, what happened
 ACTIONS: dict[str, tuple[str, str]] = {
@@ -75,8 +75,7 @@ VALUE_MOST = 255
 _BATCH = 500
 
 
-@dataclass(frozen=True, slots=True)
-class AuditEntry:
+class AuditEntry(Struct, frozen=True):
     """One entry; `actor` is "" for a command on the server, a rule, or an anonymous caller."""
 
     id: int
@@ -109,8 +108,7 @@ class _Missing(dict[str, str]):
         return "?"
 
 
-@dataclass(frozen=True, slots=True)
-class AuditFilter:
+class AuditFilter(Struct, frozen=True):
     """A filter for entries; empty fields don't filter, and `namespace` None is the whole hub."""
 
     namespace: str | None = None

@@ -6,11 +6,10 @@ token. Worker threads see the same, since they run in a copy of the request's co
 
 from contextvars import ContextVar
 
-from sampan.lib.dataclass import dataclass
+from msgspec import Struct
 
 
-@dataclass(slots=True)
-class Asker:
+class Asker(Struct):
     """The sender of a request; `token_id` is its access token's, "" for a password or a session."""
 
     address: str = ""

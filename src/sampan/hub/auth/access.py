@@ -46,7 +46,7 @@ from sampan.hub.db.engine import HubDatabase
 from sampan.hub.v2.access import Action, Challenged
 from sampan.hub.v2.names import canonicalize, split
 from sampan.lib.concurrency.workers import Workers
-from sampan.lib.dataclass import dataclass
+from sampan.lib.structs import Collaborator
 
 SERVICE = "sampan-hub"
 RIGHT: dict[Action, Right] = {
@@ -60,8 +60,7 @@ _MISSING = "insufficient_scope"
 _INVALID = "invalid_token"
 
 
-@dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class RegistryAccess:
+class RegistryAccess(Collaborator, kw_only=True):
     """Implements v2.access.Access. Challenges name `public_url`, or the request's own address if
     that is empty or the request is for the host `inner`, the only one that the build engine may
     reach.

@@ -4,10 +4,10 @@ import base64
 import binascii
 
 from aiohttp import web
+from msgspec import Struct
 
 from sampan.errors import Unauthenticated
 from sampan.hub.accounts.logins import LoginAttempt
-from sampan.lib.dataclass import dataclass
 
 
 class BadHeader(Unauthenticated):
@@ -15,8 +15,7 @@ class BadHeader(Unauthenticated):
         super().__init__("malformed Authorization header")
 
 
-@dataclass(frozen=True, slots=True)
-class Authorization:
+class Authorization(Struct, frozen=True):
     """A parsed header; `scheme` is basic, bearer, jwt (old hub tools), or "" for none."""
 
     scheme: str = ""

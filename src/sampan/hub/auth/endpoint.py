@@ -27,11 +27,10 @@ from sampan.hub.auth.credentials import decode_basic, parse_authorization
 from sampan.hub.auth.grants import limit_grants
 from sampan.hub.db.engine import HubDatabase
 from sampan.lib.concurrency.workers import Workers
-from sampan.lib.dataclass import dataclass
+from sampan.lib.structs import Collaborator
 
 
-@dataclass(slots=True, eq=False, repr=False)
-class TokenEndpoint:
+class TokenEndpoint(Collaborator):
     database: HubDatabase
     workers: Workers
     logins: Authenticator

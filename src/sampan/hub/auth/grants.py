@@ -2,6 +2,7 @@
 
 from collections.abc import Iterable
 
+from msgspec import Struct, field
 from sqlalchemy import Connection, func, select, update
 
 from sampan.hub.accounts.ownership import select_is_private
@@ -16,13 +17,11 @@ from sampan.hub.db.schema import namespaces
 from sampan.hub.db.schema import repositories as rows
 from sampan.hub.v2 import repositories
 from sampan.hub.v2.names import split
-from sampan.lib.dataclass import dataclass, field
 
 _RIGHTS = {PULL: Right.PULL, PUSH: Right.PUSH, DELETE: Right.DELETE_TAGS}
 
 
-@dataclass(frozen=True, slots=True)
-class Creation:
+class Creation(Struct, frozen=True):
     """The hub's settings for repositories that a push creates; an owner may ask for private.
 
     If the plan allows no more private ones the push is refused: it never makes a public one

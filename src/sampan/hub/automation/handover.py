@@ -13,6 +13,7 @@ from collections.abc import Callable, Sequence
 from enum import StrEnum
 from functools import partial
 
+from msgspec import Struct
 from sqlalchemy import Connection, literal, null, select, union_all, update
 
 from sampan.errors import Conflict
@@ -25,7 +26,6 @@ from sampan.hub.audit.entries import note_repository
 from sampan.hub.automation.rights import can_act
 from sampan.hub.automation.schema import build_sources, webhooks
 from sampan.hub.db.schema import ORGANISATION, namespaces, repositories
-from sampan.lib.dataclass import dataclass
 from sampan.lib.log import fields
 
 log = logging.getLogger(__name__)
@@ -41,8 +41,7 @@ class Answer(StrEnum):
     LEAVE = "leave"
 
 
-@dataclass(frozen=True, slots=True)
-class Automated:
+class Automated(Struct, frozen=True):
     """A webhook, or a source of builds (`webhook_id` None), that acts in the name of `holder`."""
 
     repository_id: int

@@ -15,11 +15,11 @@ from collections.abc import Mapping
 from urllib.parse import urljoin, urlsplit
 
 import aiohttp
+from msgspec import Struct
 from yarl import URL
 
 from sampan.errors import InvalidArgument, SampanError
 from sampan.hub.automation.addresses import AddressGuard
-from sampan.lib.dataclass import dataclass
 from sampan.lib.tls import client_context
 from sampan.lib.web.bodies import read_up_to
 
@@ -34,8 +34,7 @@ class BadTarget(InvalidArgument):
     pass
 
 
-@dataclass(frozen=True, slots=True)
-class PostOutcome:
+class PostOutcome(Struct, frozen=True):
     """The result of a POST; `status` 0 means no answer, and `error` says why."""
 
     status: int = 0

@@ -18,10 +18,11 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from typing import Any, TypeVar
 
+from msgspec import Struct
+
 from sampan.errors import InvalidArgument, Unavailable, Unsupported
 from sampan.hub.company.people import SUBJECT_MOST, Person
 from sampan.hub.company.settings import Ldap, split_server_url
-from sampan.lib.dataclass import dataclass
 from sampan.lib.tls import client_context
 
 with warnings.catch_warnings():  # ldap3 uses older names of pyasn1's
@@ -68,8 +69,7 @@ class _Tls(ldap3.Tls):  # type: ignore[misc]  # the library has no types
         )
 
 
-@dataclass(frozen=True, slots=True)
-class _Entry:
+class _Entry(Struct, frozen=True):
     """An LDAP entry; `values` are keyed by the attribute's name in lower case."""
 
     dn: str

@@ -7,13 +7,14 @@ import logging
 from collections.abc import Sequence
 from typing import Protocol
 
+from msgspec import Struct
+
 from sampan.errors import Unavailable
 from sampan.hub.accounts.users import Account
 from sampan.hub.company import people
 from sampan.hub.company.people import AdmissionRules, Person
 from sampan.hub.company.suspension import apply_change, find_changes, list_linked
 from sampan.hub.db.engine import HubDatabase
-from sampan.lib.dataclass import dataclass
 from sampan.lib.log import fields
 
 log = logging.getLogger(__name__)
@@ -30,8 +31,7 @@ class DirectoryLookup(Protocol):
     def find_people(self, subjects: Sequence[str]) -> list[Person]: ...
 
 
-@dataclass(frozen=True, slots=True)
-class DirectoryDoor:
+class DirectoryDoor(Struct, frozen=True):
     """Implements the directory that accounts/logins.py asks. Blocking and thread-safe."""
 
     directory: DirectoryLookup

@@ -26,7 +26,6 @@ import msgspec
 from sampan.errors import InvalidArgument, Unauthenticated, Unavailable
 from sampan.hub.company.people import SUBJECT_MOST, Person
 from sampan.hub.company.settings import Oidc
-from sampan.lib.dataclass import dataclass
 from sampan.lib.tls import client_context
 from sampan.lib.web.bodies import read_up_to
 
@@ -104,8 +103,7 @@ class Journey(msgspec.Struct, frozen=True):
     name: str = ""
 
 
-@dataclass(frozen=True, slots=True)
-class Arrival:
+class Arrival(msgspec.Struct, frozen=True):
     """A person who has signed in; `session` is the provider's id of that session, if it gave
     one.
     """
@@ -115,8 +113,7 @@ class Arrival:
     refresh_token: str = ""
 
 
-@dataclass(frozen=True, slots=True)
-class Farewell:
+class Farewell(msgspec.Struct, frozen=True):
     """A logout at the provider: of all sessions of `subject`, or only of `session`."""
 
     subject: str
@@ -141,8 +138,7 @@ class _Tokens(msgspec.Struct, frozen=True):
     refresh_token: str = ""
 
 
-@dataclass(slots=True)
-class _Kept:
+class _Kept(msgspec.Struct):
     metadata: _Metadata | None = None
     until_s: float = 0.0
     keys: tuple[dict[str, Any], ...] = ()  # as published (RFC 7517)

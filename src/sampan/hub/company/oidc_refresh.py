@@ -16,6 +16,7 @@ import logging
 import time
 from typing import Any
 
+from msgspec import Struct
 from sqlalchemy import Connection, Row, select, update
 
 from sampan.errors import DataLoss, Unavailable
@@ -27,7 +28,6 @@ from sampan.hub.company import people
 from sampan.hub.company.oidc import NotSignedIn, OidcProvider
 from sampan.hub.company.people import AdmissionRules, Person
 from sampan.hub.db.engine import HubDatabase
-from sampan.lib.dataclass import dataclass
 from sampan.lib.log import fields
 
 log = logging.getLogger(__name__)
@@ -51,8 +51,7 @@ def keep_refresh_token(
     connection.execute(update(outside_logins).where(mine).values(refresh_token=sealed))
 
 
-@dataclass(frozen=True, slots=True)
-class Renewer:
+class Renewer(Struct, frozen=True):
     """Uses refresh tokens to learn who is still with the company. Belongs to the event loop."""
 
     provider: OidcProvider

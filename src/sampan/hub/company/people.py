@@ -13,6 +13,7 @@ import time
 import unicodedata
 from collections.abc import Sequence
 
+from msgspec import Struct
 from sqlalchemy import Connection, delete, insert, select, update
 
 from sampan.errors import Conflict, Unauthenticated
@@ -25,7 +26,6 @@ from sampan.hub.accounts.schema import access_tokens
 from sampan.hub.accounts.users import Account
 from sampan.hub.audit.entries import note
 from sampan.hub.company.settings import Link, TeamRule
-from sampan.lib.dataclass import dataclass
 from sampan.lib.log import fields
 
 log = logging.getLogger(__name__)
@@ -39,8 +39,7 @@ _LATIN = str.maketrans(
 _BETWEEN = re.compile(r"[^a-z0-9]+")
 
 
-@dataclass(frozen=True, slots=True)
-class Person:
+class Person(Struct, frozen=True):
     """Somebody whom the company knows, by a `subject` that never changes.
 
     `email` is set only if the company vouches for it. `groups` are in lower case; None if unknown.
@@ -55,8 +54,7 @@ class Person:
     groups: frozenset[str] | None = frozenset()
 
 
-@dataclass(frozen=True, slots=True)
-class AdmissionRules:
+class AdmissionRules(Struct, frozen=True):
     """The settings that decide which account and teams a provider's person gets."""
 
     provider: str

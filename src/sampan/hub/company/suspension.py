@@ -12,6 +12,7 @@ count: somebody who left may still have them.
 import time
 from collections.abc import Mapping, Sequence
 
+from msgspec import Struct
 from sqlalchemy import ColumnElement, Connection, select, update
 
 from sampan.hub.accounts import access_tokens, users
@@ -22,14 +23,12 @@ from sampan.hub.company import people
 from sampan.hub.company.people import AdmissionRules, Person
 from sampan.hub.company.settings import TeamRule
 from sampan.hub.db.schema import namespaces
-from sampan.lib.dataclass import dataclass
 
 DAY_NS = 24 * 3600 * 10**9
 WARNED_DAYS = 3  # before the account rests
 
 
-@dataclass(frozen=True, slots=True)
-class AccountChange:
+class AccountChange(Struct, frozen=True):
     """An account that differs from the directory; `person` is None if they have left."""
 
     account_id: int

@@ -14,9 +14,10 @@ from itertools import chain
 from pathlib import PurePosixPath
 from typing import BinaryIO
 
+from msgspec import Struct, field
+
 from sampan.errors import DataLoss
 from sampan.lib.concurrency.reader_process import serve_reader
-from sampan.lib.dataclass import dataclass, field
 from sampan.lib.tar.reader import CHUNK, Bytes, Readable, TarEntry, TarKind, TarReader
 from sampan.oci.packages.files import LIMIT_BYTES, find_reader, read_release
 from sampan.oci.packages.gobinary import ELF, read_go
@@ -35,8 +36,7 @@ class ScanLimitExceeded(DataLoss):
     """An image exceeds a limit of the scan."""
 
 
-@dataclass(slots=True)
-class Contents:
+class Contents(Struct):
     release: dict[str, str] = field(default_factory=dict)
     packages: set[Package] = field(default_factory=set)
 
@@ -48,8 +48,7 @@ class Contents:
                 raise ScanLimitExceeded(f"it has more than {MOST_PACKAGES} packages")
 
 
-@dataclass(slots=True)
-class _Shadow:
+class _Shadow(Struct):
     """The paths that the layers read so far replace or hide in earlier ones."""
 
     names: set[str] = field(default_factory=set)

@@ -26,8 +26,8 @@ from sampan.hub.storage.driver import StorageDriver
 from sampan.lib.concurrency.reader_process import run_reader
 from sampan.lib.concurrency.tasks import repeat
 from sampan.lib.concurrency.workers import Workers
-from sampan.lib.dataclass import dataclass
 from sampan.lib.log import fields
+from sampan.lib.structs import Collaborator
 from sampan.lib.tar.reader import CHUNK
 from sampan.oci.packages.package import Package
 
@@ -53,8 +53,7 @@ class _Manifest(msgspec.Struct, frozen=True):
     layers: list[_Layer] = []
 
 
-@dataclass(slots=True, eq=False, repr=False)
-class Scanner:
+class Scanner(Collaborator):
     database: HubDatabase
     storage: StorageDriver
     workers: Workers

@@ -3,6 +3,7 @@
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, Protocol
 
+from msgspec import Struct
 from sqlalchemy import ColumnElement, Connection, Row, Subquery, and_, func, or_, select, union_all
 
 from sampan.hub.accounts.repository_access import match_visible
@@ -16,13 +17,11 @@ from sampan.hub.db.schema import (
     repositories,
     tags,
 )
-from sampan.lib.dataclass import dataclass
 
 PAGE = 50
 
 
-@dataclass(frozen=True, slots=True)
-class InstalledPackage:
+class InstalledPackage(Struct, frozen=True):
     """An installed package; `origin` is its source package, which distributions' reports name."""
 
     kind: str
@@ -32,8 +31,7 @@ class InstalledPackage:
     origin_version: str
 
 
-@dataclass(frozen=True, slots=True)
-class ScanResult:
+class ScanResult(Struct, frozen=True):
     """The result of scanning one image; `problem` says why the scan failed."""
 
     distribution: str
@@ -43,8 +41,7 @@ class ScanResult:
     packages: tuple[InstalledPackage, ...]
 
 
-@dataclass(frozen=True, slots=True)
-class Vulnerability:
+class Vulnerability(Struct, frozen=True):
     """A vulnerability; `fixed` is the source package's version that fixes it, "" if none yet."""
 
     id: str
@@ -54,8 +51,7 @@ class Vulnerability:
     fixed: str
 
 
-@dataclass(frozen=True, slots=True)
-class Findings:
+class Findings(Struct, frozen=True):
     """The vulnerabilities of each affected package. `unchecked` are the kinds of packages (`rpm`)
     that no report covers.
     """
@@ -68,8 +64,7 @@ class Findings:
         return len({fault.id for each in self.faults.values() for fault in each})
 
 
-@dataclass(frozen=True, slots=True)
-class FaultCount:
+class FaultCount(Struct, frozen=True):
     """The number of an image's vulnerabilities; `is_complete` if reports cover all its packages."""
 
     count: int
@@ -89,8 +84,7 @@ def check_nothing(inventory: ScanResult) -> Findings:
     return Findings({}, tuple(sorted({each.kind for each in inventory.packages})))
 
 
-@dataclass(frozen=True, slots=True)
-class Hit:
+class Hit(Struct, frozen=True):
     """A package found in an image, with a tag that leads to the image."""
 
     namespace: str

@@ -8,16 +8,16 @@ http://10.0.0.5:5000/app  -> crew/app                   the scheme only where it
 import re
 from collections.abc import Iterable
 
+from msgspec import Struct
+
 from sampan.errors import InvalidArgument
 from sampan.hub.tidying.patterns import matches_any
-from sampan.lib.dataclass import dataclass
 
 _NAME = re.compile(r"[a-z0-9._/-]*(?:\*[a-z0-9._/-]*)?")
 _HTTP = ("http://", "https://")
 
 
-@dataclass(frozen=True, slots=True)
-class CopySide:
+class CopySide(Struct, frozen=True):
     """One side of a copy; `host` is "" for this hub, and `name` may have one `*`."""
 
     host: str

@@ -3,6 +3,7 @@
 import time
 from collections.abc import Sequence
 
+from msgspec import Struct
 from sqlalchemy import (
     ColumnElement,
     Connection,
@@ -23,15 +24,13 @@ from sampan.hub.copying.schema import copies
 from sampan.hub.db.rows import has_rows, make_record
 from sampan.hub.db.schema import namespaces
 from sampan.hub.tidying.retention import check_patterns
-from sampan.lib.dataclass import dataclass
 
 CLAIM_NS = 300 * 10**9  # a hub that is silent for so long has died
 LOG_MOST = 64 << 10  # characters
 LEAST_EVERY_S = 60
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class NewCopyRule:
+class NewCopyRule(Struct, frozen=True, kw_only=True):
     """A rule to create; `secret` is the sealed password for the other registry."""
 
     name: str
@@ -44,8 +43,7 @@ class NewCopyRule:
     secret: str = ""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class CopyRule:
+class CopyRule(Struct, frozen=True, kw_only=True):
     id: int
     name: str
     source: CopySide

@@ -11,6 +11,7 @@ from collections.abc import Callable, Sequence
 from functools import partial
 
 import msgspec
+from msgspec import field
 from sqlalchemy import Connection, select
 
 from sampan.errors import InvalidArgument, SampanError
@@ -23,8 +24,8 @@ from sampan.hub.db.engine import HubDatabase
 from sampan.hub.db.schema import namespaces, repositories, tags
 from sampan.lib.concurrency.tasks import TaskGroup, repeat
 from sampan.lib.concurrency.workers import Workers
-from sampan.lib.dataclass import KW_ONLY, dataclass, field
 from sampan.lib.log import fields
+from sampan.lib.structs import Collaborator
 from sampan.lib.web.proxies import Proxies
 from sampan.oci.reference import Reference
 from sampan.registry.client import PULL, PUSH, Registries, Repository
@@ -47,13 +48,11 @@ class _Catalog(msgspec.Struct, frozen=True):
     repositories: list[str] | None = None
 
 
-@dataclass(slots=True, eq=False, repr=False)
-class Runner:
+class Runner(Collaborator):
     """Runs copy rules. `own` is the HOST:PORT at which this hub reaches itself."""
 
     database: HubDatabase
     sealer: SecretSealer
-    _: KW_ONLY
     own: str
     make_token: MakeToken
     proxies: Proxies

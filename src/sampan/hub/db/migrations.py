@@ -15,11 +15,11 @@ one gets there.
 import logging
 from collections.abc import Callable, Sequence
 
+from msgspec import Struct
 from sqlalchemy import Column, Connection, Integer, MetaData, String, Table, insert, select, update
 
 from sampan.errors import Conflict
 from sampan.hub.db.engine import HubDatabase
-from sampan.lib.dataclass import dataclass
 from sampan.lib.log import fields
 
 log = logging.getLogger(__name__)
@@ -35,8 +35,7 @@ _versions = Table(
 )
 
 
-@dataclass(frozen=True, slots=True)
-class SchemaPart:
+class SchemaPart(Struct, frozen=True):
     """One part's tables, in the order of their references, and its migration steps."""
 
     name: str

@@ -1,23 +1,19 @@
 """Turn rows into records, and count and page them."""
 
-from typing import Any, Protocol, TypeVar
+from typing import Any, TypeVar
 
+from msgspec import Struct
 from sqlalchemy import Connection, Row, Select, func, select
 
 from sampan.hub.db.schema import namespaces
 
-
-class _Slotted(Protocol):
-    __slots__: tuple[str, ...]
-
-
-Record = TypeVar("Record", bound=_Slotted)
+Record = TypeVar("Record", bound=Struct)
 
 
 def make_record(kind: type[Record], row: Row[*tuple[Any, ...]], **values: object) -> Record:
-    """Fill a dataclass with slots from the row's columns of the same names, or from `values`."""
+    """Fill a record from the row's columns of the same names, or from `values`."""
     facts = row._asdict() | values
-    return kind(**{name: facts[name] for name in kind.__slots__})
+    return kind(**{name: facts[name] for name in kind.__struct_fields__})
 
 
 def find_record(connection: Connection, kind: type[Record], query: Select[Any]) -> Record | None:

@@ -2,17 +2,17 @@
 
 from typing import Protocol
 
+from msgspec import Struct
+
 from sampan.hub.accounts.throttle import Hourly, TooManyAttempts, make_address_key
 from sampan.hub.accounts.users import Account
-from sampan.lib.dataclass import dataclass
 
 LETTERS_PER_HOUR = 10  # to one address
 REQUESTS_PER_HOUR = 30  # for new passwords, from one place
 CAUSED_PER_HOUR = 100  # by one account: the hub writes to whom its people name
 
 
-@dataclass(frozen=True, slots=True)
-class Letter:
+class Letter(Struct, frozen=True):
     to: str
     subject: str
     text: str
@@ -24,8 +24,7 @@ class MailQueue(Protocol):
     def post(self, letter: Letter) -> None: ...
 
 
-@dataclass(frozen=True, slots=True)
-class LetterWriter:
+class LetterWriter(Struct, frozen=True):
     """Writes e-mails with links to `base_url`: a request's own address can't be trusted with
     secrets.
     """

@@ -16,6 +16,8 @@ from contextlib import aclosing
 from functools import partial
 from pathlib import Path
 
+from msgspec import field
+
 from sampan.errors import SampanError
 from sampan.hub.mirror.cache import Shelf
 from sampan.hub.mirror.settings import Upstream
@@ -24,7 +26,7 @@ from sampan.hub.v2.errors import convert_error
 from sampan.hub.v2.names import get_algorithm, make_hasher
 from sampan.lib.concurrency.tasks import TaskGroup
 from sampan.lib.concurrency.workers import Workers
-from sampan.lib.dataclass import dataclass, field
+from sampan.lib.structs import Collaborator
 from sampan.registry.failures import BlobCorrupt
 from sampan.registry.fetcher import stream_blob
 
@@ -69,8 +71,7 @@ class Download:
         return self._shown
 
 
-@dataclass(slots=True, eq=False, repr=False)
-class Downloads:
+class Downloads(Collaborator):
     """The downloads under way, by registry, repository and digest."""
 
     remote: UpstreamClient

@@ -11,6 +11,8 @@ import logging
 import time
 from collections.abc import Callable
 
+from msgspec import field
+
 from sampan.errors import SampanError
 from sampan.hub.mirror.cache import CachedReference, Shelf
 from sampan.hub.mirror.settings import Upstream
@@ -19,8 +21,8 @@ from sampan.hub.v2.errors import ManifestUnknown, RegistryFailure
 from sampan.hub.v2.names import compute_digest, get_algorithm, is_digest
 from sampan.lib.concurrency.locks import KeyedLocks
 from sampan.lib.concurrency.workers import Workers
-from sampan.lib.dataclass import KW_ONLY, dataclass, field
 from sampan.lib.log import fields
+from sampan.lib.structs import Collaborator
 from sampan.registry.client import is_missing
 from sampan.registry.failures import BlobCorrupt, ErrorAnswer, NoBasicCredentials, Unreachable
 
@@ -64,14 +66,12 @@ def explain(upstream: Upstream, error: SampanError | TimeoutError) -> SampanErro
     return error
 
 
-@dataclass(slots=True, eq=False, repr=False)
-class Manifests:
+class Manifests(Collaborator):
     """The cache of manifests. A tag is fresh for `age_s`; `clock` is Unix time."""
 
     remote: UpstreamClient
     shelf: Shelf
     workers: Workers
-    _: KW_ONLY
     age_s: int
     clock: Callable[[], float] = time.time
     _asking: KeyedLocks = field(default_factory=KeyedLocks)

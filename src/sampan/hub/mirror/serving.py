@@ -22,6 +22,7 @@ from typing import BinaryIO, Self
 from urllib.parse import urlencode
 
 from aiohttp import web
+from msgspec import Struct
 
 from sampan.errors import Cancelled, SampanError
 from sampan.hub.db.engine import HubDatabase
@@ -50,7 +51,6 @@ from sampan.hub.v2.names import (
 from sampan.hub.v2.serving import BlobSender, answer_not_modified, is_known, send_pieces
 from sampan.lib.concurrency.tasks import TaskGroup, repeat, tasks_beside
 from sampan.lib.concurrency.workers import Workers
-from sampan.lib.dataclass import dataclass
 from sampan.lib.log import fields
 from sampan.lib.web.proxies import read_proxies
 from sampan.oci import mediatypes
@@ -65,8 +65,7 @@ PREFIX = "mirror"
 OFFICIAL = "library/"
 
 
-@dataclass(frozen=True, slots=True)
-class MirrorRequest:
+class MirrorRequest(Struct, frozen=True):
     """A request for mirrored content; with `is_guess` it may be meant for the hub itself."""
 
     upstream: Upstream

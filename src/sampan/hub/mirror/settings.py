@@ -9,16 +9,17 @@ from collections.abc import Iterable
 from pathlib import Path
 from urllib.parse import urlsplit
 
+from msgspec import Struct
+from msgspec.structs import replace
+
 from sampan.errors import InvalidArgument
-from sampan.lib.dataclass import dataclass, replace
 from sampan.registry.keychain import ANONYMOUS, Credentials, from_config_file
 from sampan.registry.settings import HUB_DOMAIN, RegistrySettings, check_mirror, registry_host
 
 _NAME = re.compile(r"[a-z0-9]+(?:[.-][a-z0-9]+)*")
 
 
-@dataclass(frozen=True, slots=True)
-class Upstream:
+class Upstream(Struct, frozen=True):
     """A mirrored registry: `name` appears in images' names, `url` has no slash at its end."""
 
     name: str

@@ -16,7 +16,6 @@ from sampan.hub.db.schema import manifests, tags
 from sampan.hub.repositories import kinds
 from sampan.hub.repositories.tags import Tag
 from sampan.hub.tidying.retention import find_subject_digest
-from sampan.lib.dataclass import dataclass
 
 MOST = 200
 PAYLOAD_BYTES = 32 << 10
@@ -27,8 +26,7 @@ _PREDICATE_KEYS = (
 )
 
 
-@dataclass(frozen=True, slots=True)
-class Attached:
+class Attached(msgspec.Struct, frozen=True):
     """One attached statement; a manifest may hold several."""
 
     kind: kinds.ArtifactKind

@@ -3,6 +3,7 @@
 from collections.abc import Iterable, Sequence
 from typing import Any
 
+from msgspec import Struct
 from sqlalchemy import ColumnElement, Connection, case, false, func, or_, select
 
 from sampan.hub.accounts.repository_access import (
@@ -16,7 +17,6 @@ from sampan.hub.accounts.users import Principal
 from sampan.hub.automation.schema import build_sources
 from sampan.hub.db.rows import has_rows, list_page
 from sampan.hub.db.schema import blobs, namespaces, repositories, repository_blobs, tags
-from sampan.lib.dataclass import dataclass
 
 PAGE = 25
 BEST = "best"
@@ -35,8 +35,7 @@ ORDERINGS: dict[str, tuple[ColumnElement[Any], ...]] = {
 RepositoryPage = tuple[list[HubRepository], int]  # one page, and the number of all
 
 
-@dataclass(frozen=True, slots=True)
-class LastPush:
+class LastPush(Struct, frozen=True):
     """The newest tag of a repository."""
 
     tag: str

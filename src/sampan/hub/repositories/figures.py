@@ -6,6 +6,7 @@ Nothing here checks rights.
 import time
 from datetime import date
 
+from msgspec import Struct
 from sqlalchemy import ColumnElement, Connection, Select, func, select, true
 
 from sampan.hub.accounts.organisations import Organisation
@@ -18,15 +19,13 @@ from sampan.hub.accounts.quota_settings import (
 from sampan.hub.accounts.users import Account
 from sampan.hub.db.schema import blobs, namespaces, repositories, repository_blobs
 from sampan.hub.v2.pulls import DAYS, get_today, pull_days
-from sampan.lib.dataclass import dataclass
 
 LARGEST = 8
 FEW_LINKS = 5000  # of blobs to repositories: adding them up takes some 30 ms
 RECOUNT_EVERY_S = 600.0
 
 
-@dataclass(frozen=True, slots=True)
-class StorageShares:
+class StorageShares(Struct, frozen=True):
     """The largest owners and repositories with their bytes, as they were at `counted_ns`.
 
     `used` has the bytes that count against the quota, for each owner with many blobs.
@@ -38,8 +37,7 @@ class StorageShares:
     counted_ns: int
 
 
-@dataclass(frozen=True, slots=True)
-class Holdings:
+class Holdings(Struct, frozen=True):
     """An owner's use and its limits, where None is unlimited.
 
     A large owner's `used_bytes` are those of `counted_ns`, and None before the first count.

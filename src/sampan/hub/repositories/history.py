@@ -3,20 +3,17 @@
 from collections.abc import Sequence
 
 import msgspec
+from msgspec import Struct
 
-from sampan.lib.dataclass import dataclass
 
-
-@dataclass(frozen=True, slots=True)
-class Layer:
+class Layer(Struct, frozen=True):
     digest: str
     size: int
     media_type: str
     title: str = ""  # the file's name, where it is one
 
 
-@dataclass(frozen=True, slots=True)
-class HistoryLine:
+class HistoryLine(Struct, frozen=True):
     """One line of an image's history; `layer` is None for those that changed no files."""
 
     created_by: str

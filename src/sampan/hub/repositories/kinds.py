@@ -6,12 +6,12 @@ cosign's signatures have the config of an image. Attestations are told apart by 
 
 from collections.abc import Iterable
 
+from msgspec import Struct
+
 from sampan.hub.tidying.retention import find_subject_digest
-from sampan.lib.dataclass import dataclass
 
 
-@dataclass(frozen=True, slots=True)
-class ArtifactKind:
+class ArtifactKind(Struct, frozen=True):
     """A kind of artifact; `name` is for programs. In the command, {where} is the repository with
     its host, {reference} a tag or digest, and {subject} the digest of the image that it is attached
     to.

@@ -23,7 +23,6 @@ from sampan.hub.repositories.edits import TagNotFound
 from sampan.hub.repositories.history import Layer
 from sampan.hub.repositories.tag_order import make_version_key
 from sampan.hub.tidying.retention import find_subject_digest
-from sampan.lib.dataclass import dataclass
 
 PAYLOADS_BYTES = 8 << 20  # of indexes for one page of tags
 PLATFORMS_MOST = 100  # of one tag
@@ -51,8 +50,7 @@ _OF_PLATFORMS: tuple[Column[Any], ...] = (
 )
 
 
-@dataclass(frozen=True, slots=True)
-class TagPlatform:
+class TagPlatform(msgspec.Struct, frozen=True):
     """One image of a tag. `size` is compressed: config and layers."""
 
     os: str
@@ -69,8 +67,7 @@ class TagPlatform:
         return "/".join(part for part in parts if part)
 
 
-@dataclass(frozen=True, slots=True)
-class Tag:
+class Tag(msgspec.Struct, frozen=True):
     name: str
     digest: str
     media_type: str
@@ -99,8 +96,7 @@ class Tag:
         return kinds.format_pull_command(self.kind, where, tag=name, subject=self.subject)
 
 
-@dataclass(frozen=True, slots=True)
-class ImageDetails:
+class ImageDetails(msgspec.Struct, frozen=True):
     """One platform's image with its config and layers."""
 
     platform: TagPlatform
@@ -123,8 +119,7 @@ class _Manifest(msgspec.Struct, frozen=True):
     manifests: list[_Descriptor] | None = None
 
 
-@dataclass(frozen=True, slots=True)
-class _Read:
+class _Read(msgspec.Struct, frozen=True):
     """The parts of a manifest that a list of tags shows."""
 
     artifact_type: str

@@ -11,7 +11,6 @@ import msgspec
 
 from sampan.errors import InvalidArgument
 from sampan.hub.tidying.patterns import check_pattern, matches_any
-from sampan.lib.dataclass import dataclass
 
 DAY_NS = 24 * 3600 * 10**9
 NUMBER_MOST = 100_000
@@ -33,8 +32,7 @@ class Retention(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_
     only: tuple[str, ...] = ()  # patterns of tags that the rule is for; none: all
 
 
-@dataclass(frozen=True, slots=True)
-class Known:
+class Known(msgspec.Struct, frozen=True):
     """The facts about a tag that a rule looks at."""
 
     name: str
@@ -43,8 +41,7 @@ class Known:
     pulled_ns: int | None
 
 
-@dataclass(frozen=True, slots=True)
-class TagDecision:
+class TagDecision(msgspec.Struct, frozen=True):
     """A tag with the reason why it is kept; `kept_by` is "" if it is removed."""
 
     tag: Known

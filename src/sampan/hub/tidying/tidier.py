@@ -6,6 +6,7 @@ Only tags are removed; the garbage collection takes their images later.
 import logging
 import time
 
+from msgspec import Struct
 from sqlalchemy import Connection, select
 
 from sampan.hub.accounts.quota_settings import DefaultQuotas, find_quota
@@ -15,7 +16,6 @@ from sampan.hub.db.schema import MANIFEST, manifest_references, namespaces, repo
 from sampan.hub.tidying import rules
 from sampan.hub.tidying.retention import Known, Retention, TagDecision, decide, find_subject_digest
 from sampan.hub.v2 import manifests
-from sampan.lib.dataclass import dataclass
 from sampan.lib.log import fields
 
 log = logging.getLogger(__name__)
@@ -23,8 +23,7 @@ log = logging.getLogger(__name__)
 PREVIEWED = 50  # repositories on one page
 
 
-@dataclass(frozen=True, slots=True)
-class Ruled:
+class Ruled(Struct, frozen=True):
     """A repository with the retention rule that applies to it."""
 
     id: int

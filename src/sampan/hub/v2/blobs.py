@@ -17,6 +17,7 @@ from collections import Counter
 from collections.abc import Callable
 from pathlib import Path
 
+from msgspec import Struct, field
 from sqlalchemy import Connection, delete, exists, select, update
 
 from sampan.errors import Unavailable
@@ -39,15 +40,14 @@ from sampan.hub.storage.driver import StorageDriver
 from sampan.hub.v2 import repositories
 from sampan.hub.v2.errors import BlobUnknown, NameUnknown, NotOffered
 from sampan.lib.concurrency.workers import Workers
-from sampan.lib.dataclass import dataclass, field
+from sampan.lib.structs import Collaborator
 
 RENEW_SHARE = 4  # a lease is renewed when a quarter of it has gone
 
 Check = Callable[[Connection], None]  # at the end of a transaction; raises to undo it
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class VerifiedUpload:
+class VerifiedUpload(Struct, frozen=True, kw_only=True):
     """A checked upload that is to become a blob; `upload` is "" if it has no row."""
 
     repository: str
@@ -62,8 +62,7 @@ class BlobBeingRemoved(Unavailable):
         super().__init__(f"blob {digest} is being removed: try again")
 
 
-@dataclass(slots=True, eq=False, repr=False, kw_only=True)
-class Blobs:
+class Blobs(Collaborator, kw_only=True):
     """Commits blobs and links them to repositories. `lease_s` is the garbage collection's."""
 
     database: HubDatabase

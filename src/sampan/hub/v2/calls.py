@@ -1,6 +1,7 @@
 """One request to the registry, and the parts that its endpoints work with."""
 
 from aiohttp import web
+from msgspec import Struct
 from sqlalchemy import Connection
 
 from sampan.hub.db.engine import HubDatabase
@@ -15,11 +16,9 @@ from sampan.hub.v2.quotas import Quotas
 from sampan.hub.v2.serving import BlobSender
 from sampan.hub.v2.uploads import BlobUploads
 from sampan.lib.concurrency.workers import Workers
-from sampan.lib.dataclass import dataclass
 
 
-@dataclass(frozen=True, slots=True)
-class RegistryParts:
+class RegistryParts(Struct, frozen=True):
     """The parts that the registry's endpoints use; made once, by the hub's wiring."""
 
     access: Access
@@ -36,8 +35,7 @@ class RegistryParts:
     lease_s: int
 
 
-@dataclass(frozen=True, slots=True)
-class RegistryCall:
+class RegistryCall(Struct, frozen=True):
     """One request. Endpoints call `require` before they look at the repository."""
 
     request: web.Request

@@ -11,7 +11,6 @@ import msgspec
 
 from sampan.hub.v2.errors import DigestInvalid, ManifestInvalid
 from sampan.hub.v2.names import check_digest
-from sampan.lib.dataclass import dataclass
 from sampan.oci import mediatypes
 
 PAYLOAD_MOST = 4 << 20
@@ -46,8 +45,7 @@ class _Document(msgspec.Struct, frozen=True, kw_only=True):
     fsLayers: Any = None  # only schema 1 has it
 
 
-@dataclass(frozen=True, slots=True)
-class ManifestFacts:
+class ManifestFacts(msgspec.Struct, frozen=True):
     """The facts of a manifest. Its `blobs` and `manifests` must exist; its subject may come
     later.
     """
@@ -62,8 +60,7 @@ class ManifestFacts:
     image_size: int
 
 
-@dataclass(frozen=True, slots=True)
-class PlatformFacts:
+class PlatformFacts(msgspec.Struct, frozen=True):
     os: str = ""
     architecture: str = ""
     variant: str = ""

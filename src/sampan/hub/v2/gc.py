@@ -33,6 +33,8 @@ from functools import partial
 from itertools import islice
 from pathlib import Path
 
+from msgspec import Struct, field
+from msgspec.structs import asdict
 from sqlalchemy import (
     ColumnElement,
     Connection,
@@ -61,8 +63,8 @@ from sampan.hub.db.schema import (
 from sampan.hub.storage.driver import StorageDriver, StoredBlob
 from sampan.hub.v2.releases import is_referenced, is_unkept
 from sampan.hub.v2.repositories import get_dialect_insert
-from sampan.lib.dataclass import asdict, dataclass, field
 from sampan.lib.log import fields
+from sampan.lib.structs import Collaborator
 
 log = logging.getLogger(__name__)
 
@@ -72,8 +74,7 @@ SWEEP_BATCH = 50  # blobs removed in one go under the sweep lock
 _SECOND_NS = 1_000_000_000
 
 
-@dataclass(slots=True)
-class GarbageCounts:
+class GarbageCounts(Struct):
     """Counts of what a collection removed, or would remove."""
 
     uploads: int = 0
@@ -83,8 +84,7 @@ class GarbageCounts:
     size_bytes: int = 0
 
 
-@dataclass(slots=True, eq=False, repr=False, kw_only=True)
-class HubGarbageCollector:
+class HubGarbageCollector(Collaborator, kw_only=True):
     """Collects garbage. Collections may overlap: each step's SQL states what it may take."""
 
     database: HubDatabase

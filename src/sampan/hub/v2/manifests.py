@@ -8,6 +8,7 @@ Either all of that has happened or nothing.
 import time
 from collections.abc import Iterable, Sequence
 
+from msgspec import Struct
 from sqlalchemy import ColumnElement, Connection, delete, insert, select, update
 
 from sampan.hub.audit.entries import note_repository
@@ -27,15 +28,13 @@ from sampan.hub.v2.documents import ManifestFacts, PlatformFacts
 from sampan.hub.v2.errors import ManifestBlobUnknown, ManifestUnknown
 from sampan.hub.v2.names import is_digest
 from sampan.hub.v2.repositories import find_id, get_dialect_insert, get_id, touch_link
-from sampan.lib.dataclass import dataclass
 
 # of a page of referrers: their annotations are in the answer, so all of them are read
 REFERRERS_MOST = 1000
 REFERRERS_BYTES = 8 << 20
 
 
-@dataclass(frozen=True, slots=True)
-class Stored:
+class Stored(Struct, frozen=True):
     """A manifest as it is served."""
 
     repository_id: int
@@ -46,8 +45,7 @@ class Stored:
     is_released: bool
 
 
-@dataclass(frozen=True, slots=True)
-class PushedManifest:
+class PushedManifest(Struct, frozen=True):
     """A manifest to store, with the facts that were read from it."""
 
     digest: str
@@ -227,8 +225,7 @@ def list_tags(
     return connection.scalars(query).all()
 
 
-@dataclass(frozen=True, slots=True)
-class Referrer:
+class Referrer(Struct, frozen=True):
     """A manifest whose subject is another one."""
 
     digest: str

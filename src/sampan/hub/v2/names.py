@@ -14,9 +14,10 @@ import re
 from enum import StrEnum
 from typing import TYPE_CHECKING
 
+from msgspec import Struct
+
 from sampan.hub.accounts.names import OFFICIAL, RESERVED
 from sampan.hub.v2.errors import DigestInvalid, NameInvalid, PageUnknown, TagInvalid
-from sampan.lib.dataclass import dataclass
 
 if TYPE_CHECKING:
     from hashlib import _Hash
@@ -49,8 +50,7 @@ _ENDINGS = (
 )
 
 
-@dataclass(frozen=True, slots=True)
-class RequestTarget:
+class RequestTarget(Struct, frozen=True):
     """The resource that a path names. `name` is as the client wrote it, `repository` canonical."""
 
     resource: RegistryResource

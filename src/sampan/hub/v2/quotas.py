@@ -17,6 +17,7 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 
+from msgspec import Struct, field
 from sqlalchemy import Connection, select
 
 from sampan.hub.accounts.quota_settings import (
@@ -30,14 +31,13 @@ from sampan.hub.db.engine import HubDatabase
 from sampan.hub.db.schema import namespaces, repositories, uploads
 from sampan.hub.v2.releases import release_unneeded
 from sampan.hub.v2.repositories import find_id, name_owner
-from sampan.lib.dataclass import dataclass, field
+from sampan.lib.structs import Collaborator
 
 IDLE_S = 600  # without a byte: nobody goes on with it
 Staged = tuple[int, float]  # bytes, seconds since the last of them
 
 
-@dataclass(slots=True)
-class QuotaUsage:
+class QuotaUsage(Struct):
     """One namespace's quota with the bytes that its uploads have staged. Belongs to the event
     loop.
     """
@@ -74,8 +74,7 @@ class QuotaUsage:
         self.used += size if is_kept else 0  # the next request reads it anew
 
 
-@dataclass(slots=True, eq=False, repr=False, kw_only=True)
-class Quotas:
+class Quotas(Collaborator, kw_only=True):
     """Tracks the quotas of namespaces; `staging` has each upload's file, named by its id."""
 
     database: HubDatabase

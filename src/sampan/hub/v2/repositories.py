@@ -9,6 +9,7 @@ import time
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
+from msgspec import Struct
 from sqlalchemy import Connection, Select, select, update
 from sqlalchemy.dialects import sqlite
 
@@ -24,7 +25,6 @@ from sampan.hub.db.schema import (
 )
 from sampan.hub.v2.errors import NameUnknown
 from sampan.hub.v2.names import split
-from sampan.lib.dataclass import dataclass
 
 if TYPE_CHECKING:
     from sqlalchemy.dialects import postgresql
@@ -32,8 +32,7 @@ if TYPE_CHECKING:
 Ensure = Callable[[Connection], int]
 
 
-@dataclass(frozen=True, slots=True)
-class BlobLink:
+class BlobLink(Struct, frozen=True):
     """A blob that a repository may read."""
 
     size: int

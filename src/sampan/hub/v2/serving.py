@@ -17,7 +17,7 @@ from sampan.hub.stalls import count_unsent
 from sampan.hub.storage.driver import BlobMissing, StorageDriver
 from sampan.hub.v2.errors import API_VERSION, RangeInvalid
 from sampan.lib.concurrency.workers import Workers
-from sampan.lib.dataclass import KW_ONLY, dataclass
+from sampan.lib.structs import Collaborator
 
 PIECE_BYTES = 1 << 20
 LEAST_PIECE_BYTES = 32 << 10
@@ -64,13 +64,11 @@ def _redirect(digest: str, address: str) -> web.Response:
     return web.Response(status=307, headers={**API_VERSION, **headers})
 
 
-@dataclass(slots=True, eq=False, repr=False)
-class BlobSender:
+class BlobSender(Collaborator):
     """Answers GET and HEAD for blobs that the caller may read."""
 
     storage: StorageDriver
     workers: Workers
-    _: KW_ONLY
     redirects: bool = False
 
     async def send(self, request: web.Request, digest: str, size: int) -> web.StreamResponse:

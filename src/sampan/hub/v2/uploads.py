@@ -13,6 +13,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from pathlib import Path
 
 from aiohttp import StreamReader
+from msgspec import field
 from sqlalchemy import Connection, delete, insert, select
 
 from sampan.errors import Unavailable
@@ -23,8 +24,8 @@ from sampan.hub.v2.errors import UploadUnknown
 from sampan.hub.v2.relay import Pieces, catch_up, share
 from sampan.hub.v2.session import BlobUpload
 from sampan.lib.concurrency.workers import Workers
-from sampan.lib.dataclass import dataclass, field
 from sampan.lib.log import fields
+from sampan.lib.structs import Collaborator
 
 log = logging.getLogger(__name__)
 
@@ -33,8 +34,7 @@ REMEMBERED = 1000  # sessions whose hash goes on; more than that are abandoned o
 Take = Callable[[int], Awaitable[None]]
 
 
-@dataclass(slots=True, eq=False, repr=False, kw_only=True)
-class BlobUploads:
+class BlobUploads(Collaborator, kw_only=True):
     """All upload sessions of the hub; `pieces` is for hubs that share their uploads."""
 
     database: HubDatabase

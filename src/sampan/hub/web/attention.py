@@ -7,6 +7,7 @@ import time
 from collections.abc import Iterator
 from functools import cache
 
+from msgspec import Struct
 from sqlalchemy import Connection, func, select
 
 from sampan.hub.accounts import users
@@ -19,15 +20,13 @@ from sampan.hub.automation.schema import build_sources, builds, webhook_deliveri
 from sampan.hub.automation.webhooks.deliveries import DELIVERED, FAILED
 from sampan.hub.copying.rules import list_rules
 from sampan.hub.db.schema import namespaces, repositories
-from sampan.lib.dataclass import dataclass
 
 BUILDS_FOR_NS = 30 * 86400 * 10**9  # a release's tag is never built again, so its failure expires
 _PATH = (namespaces.c.name + "/" + repositories.c.name).label("path")
 _BROKEN = (BuildStatus.FAILED, BuildStatus.ERROR)
 
 
-@dataclass(frozen=True, slots=True)
-class Trouble:
+class Trouble(Struct, frozen=True):
     """One failure. `tail` leads from the repository's page to the details; copies have no `path`.
     `time_ns` is 0 for a state that has no time.
     """

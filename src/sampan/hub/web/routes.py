@@ -7,6 +7,7 @@ from functools import partial
 from urllib.parse import quote
 
 from aiohttp import web
+from msgspec import Struct, field
 from yarl import URL
 
 from sampan.errors import (
@@ -42,7 +43,6 @@ from sampan.hub.web.views import (
     webhooks,
 )
 from sampan.hub.web.visit import Page, Reply, SignInNeeded, SiteRoute, View, Visit, open_visit
-from sampan.lib.dataclass import dataclass, field
 
 log = logging.getLogger(__name__)
 
@@ -73,8 +73,7 @@ KEEP_S = 1.0
 _SIGNED_ELSEWHERE = "/logout/company"  # posted by the OpenID provider, which signs it
 
 
-@dataclass(slots=True)
-class _Sent:
+class _Sent(Struct):
     path: str
     body: bytes
     answer: asyncio.Future[web.Response | None] = field(

@@ -20,6 +20,7 @@ from typing import Any
 from urllib.parse import urlencode
 
 from aiohttp import web
+from msgspec import Struct
 from sqlalchemy import Connection
 
 from sampan.errors import Denied, SampanError, Unauthenticated
@@ -34,7 +35,6 @@ from sampan.hub.exchange import HubRequest, Paging, describe_error
 from sampan.hub.path_prefix import put_below
 from sampan.hub.services import HubServices
 from sampan.hub.web.pages import Pages, make_repository_path
-from sampan.lib.dataclass import dataclass
 
 SESSION, VISIT, THEME = "sampan_session", "sampan_visit", "sampan_theme"
 THEMES = ("light", "dark")
@@ -72,8 +72,7 @@ class FormFields(dict[str, str]):
         return ""
 
 
-@dataclass(frozen=True, slots=True)
-class Page:
+class Page(Struct, frozen=True):
     visit: "Visit"
     template: str
     values: dict[str, Any]

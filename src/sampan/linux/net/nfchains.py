@@ -9,7 +9,8 @@ from collections.abc import Mapping
 from functools import lru_cache
 from typing import NamedTuple
 
-from sampan.lib.dataclass import dataclass
+from msgspec import Struct
+
 from sampan.linux.net import nfmessages as nf
 from sampan.linux.net.nfmessages import NftMessage
 from sampan.linux.net.rtmessages import CREATE, attr, attributes, nest, pack_text
@@ -44,8 +45,7 @@ class ChainHook(NamedTuple):
     drops: bool
 
 
-@dataclass(frozen=True, slots=True)
-class NftRule:
+class NftRule(Struct, frozen=True):
     handle: int
     parts: Parts
     comment: str = ""

@@ -13,7 +13,8 @@ import os
 import secrets
 from collections.abc import Iterator
 
-from sampan.lib.dataclass import dataclass
+from msgspec import Struct
+
 from sampan.linux.net import nfmessages as nf
 from sampan.linux.net.nfchains import add_table, delete_table
 from sampan.linux.net.rtmessages import attributes, split_messages
@@ -28,8 +29,7 @@ _STRUCTURE = frozenset(
 _FIRST_PID_NAMESPACE = 0xEFFFFFFC  # PROC_PID_INIT_INO of <linux/proc_ns.h>
 
 
-@dataclass(frozen=True, slots=True)
-class RulesetChange:
+class RulesetChange(Struct, frozen=True):
     """The `tables` that others touched; in those of `structure`, chains or rules changed."""
 
     tables: frozenset[str] = frozenset()

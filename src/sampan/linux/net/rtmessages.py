@@ -9,7 +9,7 @@ import socket
 import struct
 from collections.abc import Iterable, Iterator
 
-from sampan.lib.dataclass import dataclass
+from msgspec import Struct
 
 _NEWLINK, _DELLINK, _GETLINK, _SETLINK = 16, 17, 18, 19
 REQUEST, ACK, DUMP = 1, 4, 0x300  # NLM_F_*
@@ -37,8 +37,7 @@ class NetlinkError(OSError):
     """The kernel refused a request; `errno` says why."""
 
 
-@dataclass(frozen=True, slots=True)
-class NetlinkLink:
+class NetlinkLink(Struct, frozen=True):
     index: int
     name: str
     kind: str  # "bridge", "veth", ... or "" for hardware
@@ -49,8 +48,7 @@ class NetlinkLink:
     far_index: int = 0  # of what it is a face of, or the other end of a pair
 
 
-@dataclass(frozen=True, slots=True)
-class Veth:
+class Veth(Struct, frozen=True):
     """A pair: `name` here, in the bridge `master`; `peer` in the namespace `peer_netns`."""
 
     name: str
@@ -66,8 +64,7 @@ IPVLAN_MODES = {"l2": 0, "l3": 1, "l3s": 2}
 IPVLAN_FLAGS = {"bridge": 0, "private": 1, "vepa": 2}
 
 
-@dataclass(frozen=True, slots=True)
-class ChildLink:
+class ChildLink(Struct, frozen=True):
     """A macvlan or ipvlan interface in the namespace `netns`, on the link of the index `parent`."""
 
     name: str
@@ -76,8 +73,7 @@ class ChildLink:
     mtu: int = 0
 
 
-@dataclass(frozen=True, slots=True)
-class Request:
+class Request(Struct, frozen=True):
     """One message: type, flags and what follows the header."""
 
     kind: int

@@ -11,7 +11,8 @@ import struct
 from collections.abc import Iterator
 from ipaddress import ip_address
 
-from sampan.lib.dataclass import dataclass
+from msgspec import Struct
+
 from sampan.linux.net.netlink import Netlink
 from sampan.linux.net.rtmessages import (
     ACK,
@@ -38,8 +39,7 @@ _IFINFO = struct.Struct("=BxHiII")
 _NDMSG = struct.Struct("=BxHiHBB")
 
 
-@dataclass(frozen=True, slots=True)
-class Vxlan:
+class Vxlan(Struct, frozen=True):
     """A VXLAN device with the tunnel end `local`, in the bridge with the index `bridge`."""
 
     name: str

@@ -17,7 +17,8 @@ from ipaddress import (
     ip_network,
 )
 
-from sampan.lib.dataclass import dataclass
+from msgspec import Struct
+
 from sampan.linux.net.rtmessages import (
     ACK,
     CREATE,
@@ -53,8 +54,7 @@ _IFADDR = struct.Struct("=BBBBI")
 _RTMSG = struct.Struct("=BBBBBBBBI")
 
 
-@dataclass(frozen=True, slots=True)
-class KernelRoute:
+class KernelRoute(Struct, frozen=True):
     destination: Net
     gateway: Address | None
     index: int  # of the interface

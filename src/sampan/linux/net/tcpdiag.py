@@ -12,7 +12,8 @@ import socket
 import struct
 from ipaddress import IPv4Address, IPv6Address, ip_address
 
-from sampan.lib.dataclass import dataclass
+from msgspec import Struct
+
 from sampan.linux.net.netlink import Netlink
 from sampan.linux.net.rtmessages import ACK, DUMP, NetlinkError, Request
 
@@ -27,8 +28,7 @@ _PORTS = struct.Struct(">HH")
 _HEAD = struct.Struct("=BBBB")  # family, state, timer, retransmissions; a socket's id follows
 
 
-@dataclass(frozen=True, slots=True)
-class TcpConnection:
+class TcpConnection(Struct, frozen=True):
     """A TCP connection. `repeats` counts the retransmissions of its oldest unacknowledged data."""
 
     local_port: int

@@ -11,7 +11,8 @@ import struct
 from collections.abc import Iterable
 from ipaddress import IPv4Address
 
-from sampan.lib.dataclass import dataclass
+from msgspec import Struct
+
 from sampan.linux import namespaces
 from sampan.linux.net.netlink import Netlink
 from sampan.linux.net.rtmessages import (
@@ -38,8 +39,7 @@ _REMOVE, _REPLACE_ALLOWED = 1, 2
 _ALLOWED_FAMILY, _ALLOWED_ADDRESS, _ALLOWED_LENGTH = 1, 2, 3
 
 
-@dataclass(frozen=True, slots=True)
-class WireGuardPeer:
+class WireGuardPeer(Struct, frozen=True):
     """A peer that is reached at `address` and `port`, and has that address in the tunnel."""
 
     key: bytes

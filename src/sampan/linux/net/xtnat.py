@@ -11,7 +11,8 @@ import socket
 import struct
 from collections.abc import Sequence
 
-from sampan.lib.dataclass import dataclass
+from msgspec import Struct
+
 from sampan.linux.net import nfmessages as nf
 from sampan.linux.net.rtmessages import attr, nest, pack_text
 
@@ -22,8 +23,7 @@ _ANY_PORT = 0, 0xFFFF
 _ALIGNED = 8  # XT_ALIGN
 
 
-@dataclass(frozen=True, slots=True)
-class NatRule:
+class NatRule(Struct, frozen=True):
     """A DNAT or SNAT rule for one address and port; an empty `new_address` keeps the address."""
 
     chain: str

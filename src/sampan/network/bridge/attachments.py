@@ -12,8 +12,9 @@ from contextlib import ExitStack, suppress
 from ipaddress import ip_interface, ip_network
 from pathlib import Path
 
+from msgspec.structs import replace
+
 from sampan.lib.concurrency.cleanup import attempt
-from sampan.lib.dataclass import replace
 from sampan.lib.log import fields
 from sampan.linux.net import rtmessages
 from sampan.linux.net.netlink import Netlink

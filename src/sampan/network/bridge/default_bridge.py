@@ -3,8 +3,9 @@
 import logging
 from ipaddress import ip_address, ip_network
 
+from msgspec.structs import replace
+
 from sampan.errors import InvalidArgument
-from sampan.lib.dataclass import replace
 from sampan.lib.log import fields
 from sampan.network.model import DEFAULT_GATEWAY_AUX, NetworkSettings, Pool
 

@@ -13,8 +13,10 @@ from collections.abc import Iterable
 from ipaddress import ip_network
 from pathlib import Path
 
-from sampan.lib.dataclass import dataclass, replace
+from msgspec.structs import replace
+
 from sampan.lib.ids import random_id
+from sampan.lib.structs import Collaborator
 from sampan.network.bridge import sandbox
 from sampan.network.bridge.attachments import EndpointDevices
 from sampan.network.bridge.provision import Provisioner
@@ -33,8 +35,7 @@ from sampan.network.networks import NetworkTable
 _LAST = -(1 << 31)  # any other network that leads outside goes first
 
 
-@dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class GatewayBridge:
+class GatewayBridge(Collaborator, kw_only=True):
     """The endpoints in docker_gwbridge, called outlets. Owned by the networking thread."""
 
     table: NetworkTable

@@ -10,9 +10,10 @@ from collections.abc import Iterable, Sequence
 from contextlib import ExitStack, suppress
 from ipaddress import ip_interface, ip_network
 
+from msgspec.structs import replace
+
 from sampan.errors import AlreadyExists, Denied, Internal, SampanError, Unavailable
 from sampan.lib.concurrency.cleanup import attempt
-from sampan.lib.dataclass import replace
 from sampan.lib.go.gotime import now_ns
 from sampan.lib.ids import random_id
 from sampan.lib.log import fields

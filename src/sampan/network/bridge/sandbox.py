@@ -14,8 +14,10 @@ from contextlib import suppress
 from ipaddress import IPv4Interface, IPv6Interface, ip_address
 from pathlib import Path
 
+from msgspec import Struct
+from msgspec.structs import replace
+
 from sampan.errors import InvalidArgument, Unsupported
-from sampan.lib.dataclass import dataclass, replace
 from sampan.lib.log import fields
 from sampan.linux import namespaces
 from sampan.linux.net import rtmessages, rtroutes
@@ -40,8 +42,7 @@ log = logging.getLogger(__name__)
 LOOPBACK_INDEX = 1
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class InterfacePlan:
+class InterfacePlan(Struct, frozen=True, kw_only=True):
     """An interface `name` in a sandbox, on the bridge or parent with the index `uplink`.
 
     On a bridge it's one of a pair, whose other end is `host_name`. Nothing of a macvlan or ipvlan

@@ -11,7 +11,8 @@ import struct
 from collections.abc import Iterable, Sequence
 from ipaddress import ip_address
 
-from sampan.lib.dataclass import dataclass
+from msgspec import Struct
+
 from sampan.network.names.table import NameTable, View
 
 A, PTR, AAAA, OPT, ANY = 1, 12, 28, 41, 255
@@ -28,8 +29,7 @@ _RECURSION_DESIRED, _RECURSION_AVAILABLE = 0x0100, 0x0080
 _POINTER_TO_QUESTION = 0xC00C
 
 
-@dataclass(frozen=True, slots=True)
-class DnsQuestion:
+class DnsQuestion(Struct, frozen=True):
     name: str  # without the final dot
     kind: int
     end: int  # where the question ends in the packet

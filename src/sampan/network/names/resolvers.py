@@ -11,7 +11,9 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from sampan.lib.dataclass import dataclass, replace
+from msgspec import Struct
+from msgspec.structs import replace
+
 from sampan.network.bridge.sandbox import open_socket
 from sampan.network.controller import SandboxController
 from sampan.network.model import SandboxEndpoint
@@ -25,8 +27,7 @@ OpenIn = Callable[[Path, socket.AddressFamily, socket.SocketKind], socket.socket
 Sockets = tuple[socket.socket, socket.socket]  # UDP, TCP
 
 
-@dataclass(frozen=True, slots=True)
-class ResolverSettings:
+class ResolverSettings(Struct, frozen=True):
     """The settings of a container's resolver; `servers` are the container's own (`--dns`)."""
 
     servers: Sequence[str] = ()

@@ -8,7 +8,8 @@ regard to case. Several endpoints may share a name (an alias); all their address
 from collections.abc import Iterable, Mapping
 from types import MappingProxyType
 
-from sampan.lib.dataclass import dataclass, field
+from msgspec import Struct, field
+
 from sampan.network.model import SandboxEndpoint
 
 _Table = Mapping[str, tuple[SandboxEndpoint, ...]]
@@ -18,8 +19,7 @@ _EMPTY: _Table = MappingProxyType({})
 HOST_NAMES = ("host.docker.internal", "gateway.docker.internal")
 
 
-@dataclass(frozen=True, slots=True)
-class View:
+class View(Struct, frozen=True):
     """One sandbox's view of names: its networks (id -> name) in order, its links, and the host."""
 
     networks: Mapping[str, str] = field(default_factory=dict)

@@ -7,12 +7,12 @@ when the container has left. A node that is in no swarm has no attacher.
 
 from typing import Protocol
 
+from msgspec import Struct
+
 from sampan.errors import Unavailable
-from sampan.lib.dataclass import dataclass
 
 
-@dataclass(frozen=True, slots=True)
-class OverlayAddress:
+class OverlayAddress(Struct, frozen=True):
     """A container's addresses in a network of the swarm, which exists on this node by then."""
 
     network_id: str

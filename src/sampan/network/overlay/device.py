@@ -17,9 +17,10 @@ from collections.abc import Iterable, Mapping
 from contextlib import ExitStack, suppress
 from pathlib import Path
 
+from msgspec import Struct
+
 from sampan.errors import Unavailable
 from sampan.lib.concurrency.cleanup import attempt
-from sampan.lib.dataclass import dataclass
 from sampan.lib.log import fields
 from sampan.linux import namespaces
 from sampan.linux.net import rtmessages as rt
@@ -37,8 +38,7 @@ OVERHEAD_BYTES = 50  # outer Ethernet, IP, UDP and VXLAN headers
 _DEFAULT_UNDERLAY_MTU = 1500
 
 
-@dataclass(slots=True)
-class Underlay:
+class Underlay(Struct):
     """This node's tunnel end; `vtep` is "" until the swarm names it. Encrypted tunnels begin in the
     namespace `encrypted`.
     """
@@ -139,8 +139,7 @@ def _create_encrypted(wanted: rtneigh.Vxlan, path: Path) -> None:
         inside.execute(rtneigh.create_vxlan(wanted, home.fileno()))
 
 
-@dataclass(frozen=True, slots=True)
-class Entries:
+class Entries(Struct, frozen=True):
     """The entries that were written to a VXLAN device: MACs by address, tunnel ends by MAC."""
 
     index: int

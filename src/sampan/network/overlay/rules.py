@@ -15,7 +15,8 @@ they are. Each node begins its turns elsewhere (`start`), as sandboxes do (`vip_
 
 from collections.abc import Iterable, Sequence
 
-from sampan.lib.dataclass import dataclass
+from msgspec import Struct
+
 from sampan.network.overlay.model import MeshPort
 
 MESH_TABLE = "sampan_mesh"
@@ -39,8 +40,7 @@ flush chain ip {table} fit
 """
 
 
-@dataclass(frozen=True, slots=True)
-class IngressFacts:
+class IngressFacts(Struct, frozen=True):
     """The ingress sandbox's own subnets, and the MTU of the ingress network."""
 
     subnets: tuple[str, ...] = ()

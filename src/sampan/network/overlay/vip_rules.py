@@ -16,7 +16,8 @@ Messages for `nfmessages.commit`: a container may have tables that our libnftabl
 import socket
 from collections.abc import Iterable, Sequence
 
-from sampan.lib.dataclass import dataclass
+from msgspec import Struct
+
 from sampan.linux.net import nfchains, nfsets
 from sampan.linux.net import nfmessages as nf
 from sampan.linux.net.nfchains import Chain
@@ -40,8 +41,7 @@ _LACKS_SYN = (  # tcp flags & syn == 0
 )
 
 
-@dataclass(frozen=True, slots=True)
-class _Family:
+class _Family(Struct, frozen=True):
     """The constants of one IP version. `destination` is offset and length in the IP header,
     `unreachable` ICMP's code for hosts, `numbers` the first id of its sets in a transaction.
     """

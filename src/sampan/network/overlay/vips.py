@@ -22,8 +22,9 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from pathlib import Path
 
+from msgspec import Struct
+
 from sampan.errors import SampanError
-from sampan.lib.dataclass import dataclass
 from sampan.lib.log import fields
 from sampan.linux import namespaces
 from sampan.linux.net.conntrack import forget_udp_address
@@ -70,8 +71,7 @@ class Channels:
             self.close(container_id)
 
 
-@dataclass(frozen=True, slots=True)
-class Served:
+class Served(Struct, frozen=True):
     """The services of one network."""
 
     vni: int

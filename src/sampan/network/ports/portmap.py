@@ -19,8 +19,9 @@ from contextlib import ExitStack, suppress
 from itertools import chain
 from pathlib import Path
 
+from msgspec import Struct
+
 from sampan.errors import Internal
-from sampan.lib.dataclass import dataclass
 from sampan.linux.sysctl import read_sysctl
 from sampan.network.model import PortRequest
 from sampan.network.ports.ruleset import ANY_ADDRESSES
@@ -68,8 +69,7 @@ class HostPortsExhausted(Internal):
         super().__init__("all ports are allocated")
 
 
-@dataclass(frozen=True, slots=True)
-class Reservation:
+class Reservation(Struct, frozen=True):
     """One host port held; `holder` is None where the kernel has no such protocol's sockets."""
 
     proto: str

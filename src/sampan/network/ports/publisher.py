@@ -22,9 +22,11 @@ from ipaddress import IPv6Address, ip_address
 from pathlib import Path
 from typing import NamedTuple
 
+from msgspec import Struct, field
+from msgspec.structs import replace
+
 from sampan.errors import Unsupported
 from sampan.lib.concurrency.cleanup import attempt
-from sampan.lib.dataclass import dataclass, field, replace
 from sampan.lib.log import fields
 from sampan.linux.net.conntrack import forget_udp_ports
 from sampan.network.model import PortRequest, PublishedPort
@@ -59,8 +61,7 @@ class PortTarget(NamedTuple):
         return "" if host_ip == IPV6.loopback else self.ipv6
 
 
-@dataclass(slots=True)
-class Publication:
+class Publication(Struct):
     """The ports of one container, and the addresses that they lead to."""
 
     ports: list[tuple[Reservation, int]] = field(default_factory=list)  # with container port

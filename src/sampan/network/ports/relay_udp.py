@@ -11,7 +11,8 @@ import time
 from collections.abc import Callable
 from contextlib import suppress
 
-from sampan.lib.dataclass import dataclass
+from msgspec import Struct
+
 from sampan.network.slots import SocketSlots
 
 IDLE_S = 90.0
@@ -23,8 +24,7 @@ _IP_PKTINFO = 8  # <linux/in.h>; the socket module doesn't name it before Python
 Client = tuple[str, int, int, int] | tuple[str, int]
 
 
-@dataclass(slots=True)
-class Flow:
+class Flow(Struct):
     socket: socket.socket
     address: str  # of the container
     heard_at: float

@@ -22,7 +22,7 @@ it lists tables, and an engine in a container may share the namespace with the h
 
 from ipaddress import ip_address
 
-from sampan.lib.dataclass import dataclass
+from msgspec import Struct
 
 _TABLE = """
 add table {ip} {table}
@@ -76,8 +76,7 @@ table {ip} {table} {{
 """
 
 
-@dataclass(frozen=True, slots=True)
-class Family:
+class Family(Struct, frozen=True):
     """One address family in nft's words; `any` is the address that means all of the host's."""
 
     ip: str
@@ -100,8 +99,7 @@ def get_family(address: str) -> Family:
     return IPV6 if ip_address(address).version == 6 else IPV4
 
 
-@dataclass(frozen=True, slots=True)
-class BridgeRules:
+class BridgeRules(Struct, frozen=True):
     name: str
     subnet: str = ""
     subnet6: str = ""
@@ -113,8 +111,7 @@ class BridgeRules:
     trusted: tuple[str, ...] = ()  # interfaces that may address containers' published ports
 
 
-@dataclass(frozen=True, slots=True)
-class PortRule:
+class PortRule(Struct, frozen=True):
     proto: str
     host_ip: str
     host_port: int
@@ -132,8 +129,7 @@ class PortRule:
         return self.target_ip, self.proto, self.target_port
 
 
-@dataclass(frozen=True, slots=True)
-class LinkRule:
+class LinkRule(Struct, frozen=True):
     """A container that may open connections to a port of another one, whatever its bridge says."""
 
     proto: str

@@ -2,11 +2,10 @@
 
 from urllib.parse import quote
 
-from sampan.lib.dataclass import dataclass
+from msgspec import Struct
 
 
-@dataclass(frozen=True, slots=True, order=True)
-class Package:
+class Package(Struct, frozen=True, order=True):
     """`kind` is that of its purl; `source` the file that says so.
 
     `origin` is the source package that it was built from, if that has another name, and

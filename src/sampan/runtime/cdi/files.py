@@ -15,7 +15,6 @@ import yaml
 from msgspec import Meta, field
 
 from sampan.errors import InvalidArgument
-from sampan.lib.dataclass import dataclass
 from sampan.wire.codec import convert
 
 VERSIONS = (*(f"0.{minor}.0" for minor in range(1, 9)), "1.0.0", "1.1.0")
@@ -98,8 +97,7 @@ class CdiFile(_Strict, frozen=True, rename="camel"):
     container_edits: CdiEdits = field(default_factory=CdiEdits)
 
 
-@dataclass(frozen=True, slots=True)
-class CdiCatalogue:
+class CdiCatalogue(msgspec.Struct, frozen=True):
     """The devices by their full names (`vendor.com/class=name`), and the faults of files."""
 
     devices: dict[str, tuple[CdiFile, CdiDevice]]

@@ -9,8 +9,9 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import Any
 
+from msgspec import Struct
+
 from sampan.errors import InvalidArgument
-from sampan.lib.dataclass import dataclass
 from sampan.wire.containers import DeviceMapping, Resources, ThrottleDevice, WeightDevice
 
 BLOCK_IO_FIELDS = {  # OCI's names, and the fields of Resources
@@ -23,8 +24,7 @@ BLOCK_IO_FIELDS = {  # OCI's names, and the fields of Resources
 _NOT_DEVICES = {"pts", "shm", "fd", "mqueue", ".lxc", ".lxd-mounts", ".udev", "console"}
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Device:
+class Device(Struct, frozen=True, kw_only=True):
     """A node as the container sees it. `access` is what its cgroup allows; `source` is its path on
     the host, "" for the same.
     """

@@ -11,7 +11,8 @@ import resource
 from collections.abc import Mapping
 from pathlib import Path
 
-from sampan.lib.dataclass import dataclass, field
+from msgspec import Struct, field
+
 from sampan.linux.cgroups import CgroupLayout
 from sampan.linux.privileges import FULL, Privileges, read_privileges
 from sampan.runtime.spec import apparmor
@@ -67,8 +68,7 @@ _RESOURCES = (
 RLIMITS = {name: f"RLIMIT_{name.upper()}" for name in _RESOURCES}
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class HostLimits:
+class HostLimits(Struct, frozen=True, kw_only=True):
     capabilities: frozenset[str] = frozenset(CAPABILITIES)
     unsupported: frozenset[str] = frozenset()  # fields of Resources that can't have an effect
     cpu_count: int = 1

@@ -14,7 +14,9 @@ from functools import cache
 from importlib import resources as package_files
 from typing import Any
 
-from sampan.lib.dataclass import asdict, dataclass, field, replace
+from msgspec import Struct, field
+from msgspec.structs import asdict, replace
+
 from sampan.linux import scopes
 from sampan.linux.idmap import IdMap, IdRange
 from sampan.runtime.spec import limits, security_options
@@ -34,16 +36,14 @@ _SCOPE_ANNOTATIONS = {
 }
 
 
-@dataclass(frozen=True, slots=True)
-class SpecMount:
+class SpecMount(Struct, frozen=True):
     type: str  # bind, tmpfs, ...
     source: str
     destination: str
     options: tuple[str, ...] = ()
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class SpecNamespaces:
+class SpecNamespaces(Struct, frozen=True, kw_only=True):
     """A container's namespaces: each is "" (new), "host" or the path of an existing one; `user` is
     never new.
     """
@@ -56,8 +56,7 @@ class SpecNamespaces:
     user: str = HOST
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class SpecInput:
+class SpecInput(Struct, frozen=True, kw_only=True):
     host: HostSettings
     args: tuple[str, ...]
     env: tuple[str, ...]

@@ -7,8 +7,9 @@ at most 1 MiB of each. Numbers need no entry; names do.
 import os
 from pathlib import Path
 
+from msgspec import Struct
+
 from sampan.errors import InvalidArgument
-from sampan.lib.dataclass import dataclass
 from sampan.linux.beneath import open_regular_beneath
 
 _MAX_BYTES = 1 << 20
@@ -16,8 +17,7 @@ _MAX_ID = 2**31 - 1
 _MAX_DIGITS = 20
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class ProcessUser:
+class ProcessUser(Struct, frozen=True, kw_only=True):
     uid: int = 0
     gid: int = 0
     additional_gids: tuple[int, ...] = ()

@@ -10,7 +10,7 @@ from pathlib import Path
 from sampan.engine.builds.buildkit.history import BuildHistory
 from sampan.errors import NotFound
 from sampan.lib.concurrency.workers import Workers
-from sampan.lib.dataclass import dataclass
+from sampan.lib.structs import Collaborator
 from sampan.oci.digest import Digest, parse_digest
 from sampan.rpc.connection import Handler
 from sampan.rpc.methods import read, unary
@@ -33,8 +33,7 @@ _CONTROL = "/moby.buildkit.v1.Control/"
 _CHUNK = 1 << 20
 
 
-@dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class RecordServices:
+class RecordServices(Collaborator, kw_only=True):
     history: BuildHistory
     content: ContentStore
     workers: Workers

@@ -13,7 +13,7 @@ from sampan.engine.builds.buildkit.worker import WorkerFacts, make_version
 from sampan.engine.builds.cache_request import parse_terms
 from sampan.engine.builds.cache_use import BuildCacheUse, CacheRecord, is_match
 from sampan.engine.builds.prune_wish import PruneWish
-from sampan.lib.dataclass import dataclass
+from sampan.lib.structs import Collaborator
 from sampan.rpc.connection import Handler
 from sampan.rpc.methods import read, unary
 from sampan.rpc.streams import GrpcStream
@@ -37,8 +37,7 @@ from sampan.wire.buildkit.protobuf import Message, encode
 _CONTROL = "/moby.buildkit.v1.Control/"
 
 
-@dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class BuildServices:
+class BuildServices(Collaborator, kw_only=True):
     solves: Solves
     bridge: Bridge
     cache: BuildCacheUse

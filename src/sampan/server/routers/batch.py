@@ -16,7 +16,7 @@ from typing import Any
 from aiohttp import web
 
 from sampan.engine.containers.run.batch import BatchStarter, BringUpEvent, RequestedContainer
-from sampan.lib.dataclass import dataclass
+from sampan.lib.structs import Collaborator
 from sampan.server import streams
 from sampan.server.call import JSON, EngineCall
 from sampan.server.errors import describe_failure
@@ -26,8 +26,7 @@ from sampan.wire import codec
 from sampan.wire.batch import BringUpRequest, WantedContainer
 
 
-@dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class BatchRouter:
+class BatchRouter(Collaborator, kw_only=True):
     together: BatchStarter
 
     def routes(self) -> list[EngineRoute]:

@@ -7,15 +7,14 @@ from sampan.engine.builds.builds import Builds
 from sampan.engine.builds.cache_request import parse_prune_query
 from sampan.engine.builds.cache_use import BuildCacheUse
 from sampan.engine.builds.request import parse_build_query
-from sampan.lib.dataclass import dataclass
+from sampan.lib.structs import Collaborator
 from sampan.server import streams
 from sampan.server.call import EngineCall
 from sampan.server.routes import EngineRoute
 from sampan.wire.versions import ApiVersion
 
 
-@dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class BuildRouter:
+class BuildRouter(Collaborator, kw_only=True):
     builds: Builds
     buildkit: LegacyBuilds
     cache: BuildCacheUse

@@ -1,11 +1,11 @@
 """Talking to a container: attach, resize, logs."""
 
 from aiohttp import web
+from msgspec.structs import replace
 
 from sampan.engine.containers.io.attach import AttachOptions, ContainerAttacher
 from sampan.engine.containers.io.logs import LogReading, LogSelection
 from sampan.errors import InvalidArgument, SampanError
-from sampan.lib.dataclass import replace
 from sampan.lib.go import gotime
 from sampan.server import streams
 from sampan.server.call import EngineCall

@@ -10,7 +10,7 @@ from sampan.engine.images.remote.search import ImageSearch
 from sampan.engine.images.remove import ImageRemover
 from sampan.engine.images.tag import Tagger
 from sampan.errors import InvalidArgument
-from sampan.lib.dataclass import dataclass
+from sampan.lib.structs import Collaborator
 from sampan.server.call import EngineCall
 from sampan.server.routes import EngineRoute
 from sampan.wire import recent
@@ -27,8 +27,7 @@ INSPECTED_SINCE = ApiVersion(1, 48)
 COUNTED_SINCE = ApiVersion(1, 51)  # `Containers` of the list is counted from then on
 
 
-@dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class ImagesRouter:
+class ImagesRouter(Collaborator, kw_only=True):
     listing: ImageListing
     inspector: ImageInspector
     tagger: Tagger

@@ -4,13 +4,14 @@ from collections.abc import AsyncIterator, Callable, Iterable
 
 import msgspec
 from aiohttp import web
+from msgspec import field
 
 from sampan.engine.containers.views.inspect import Inspector
 from sampan.engine.containers.views.listing import Lister
 from sampan.engine.containers.views.rows import ContainerRow, summarise_row
 from sampan.engine.containers.views.stats import Stats
 from sampan.engine.containers.views.top import Top
-from sampan.lib.dataclass import dataclass, field
+from sampan.lib.structs import Collaborator
 from sampan.server import streams
 from sampan.server.call import JSON, EngineCall
 from sampan.server.routes import EngineRoute
@@ -46,14 +47,13 @@ class RowCache:
         return row, codec.encode_part(self._shape(summarise_row(row)))
 
 
-@dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class InspectionRouter:
+class InspectionRouter(Collaborator, kw_only=True):
     lister: Lister
     inspector: Inspector
     processes: Top
     sampler: Stats
-    _rows: RowCache = field(default_factory=RowCache, init=False)
-    _old_rows: RowCache = field(default_factory=lambda: RowCache(adapt_summary), init=False)
+    _rows: RowCache = field(default_factory=RowCache)
+    _old_rows: RowCache = field(default_factory=lambda: RowCache(adapt_summary))
 
     def routes(self) -> list[EngineRoute]:
         return [

@@ -15,7 +15,7 @@ from sampan.engine.containers.run.stop import Stopper
 from sampan.engine.containers.run.update import Updater
 from sampan.engine.containers.run.wait import Ticket, Waiter
 from sampan.errors import InvalidArgument, Unsupported
-from sampan.lib.dataclass import dataclass
+from sampan.lib.structs import Collaborator
 from sampan.runtime.spec.devices import BLOCK_IO_FIELDS
 from sampan.server import streams
 from sampan.server.call import JSON, EngineCall
@@ -37,8 +37,7 @@ STOP_SIGNAL_SINCE = ApiVersion(1, 42)
 _NO_SETTINGS_BYTES = 7  # of a start's body: `null`, `{}` and a line's end say nothing
 
 
-@dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class LifecycleRouter:
+class LifecycleRouter(Collaborator, kw_only=True):
     creator: Creator
     starter: ContainerStarter
     stopper: Stopper

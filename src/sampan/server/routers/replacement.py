@@ -15,12 +15,13 @@ from collections.abc import AsyncIterator
 from typing import Any
 
 from aiohttp import web
+from msgspec import field
 
 from sampan.engine.containers.record import Container
 from sampan.engine.replacement.history import ProjectHistories
 from sampan.engine.replacement.replacer import ReplaceOptions, Replacer
 from sampan.errors import Conflict
-from sampan.lib.dataclass import dataclass, field
+from sampan.lib.structs import Collaborator
 from sampan.server import streams
 from sampan.server.call import JSON, EngineCall
 from sampan.server.errors import describe_failure
@@ -32,11 +33,10 @@ from sampan.wire.replacement import ChangeRequest, ReplaceRequest
 PAUSE_S = 300.0
 
 
-@dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class ReplacementRouter:
+class ReplacementRouter(Collaborator, kw_only=True):
     replacer: Replacer
     histories: ProjectHistories
-    _paused: dict[str, asyncio.Future[str]] = field(default_factory=dict, init=False)
+    _paused: dict[str, asyncio.Future[str]] = field(default_factory=dict)
 
     def routes(self) -> list[EngineRoute]:
         return [

@@ -20,7 +20,7 @@ from aiohttp import web
 
 from sampan.engine.containers.io.attach import AttachOptions
 from sampan.engine.containers.run.attended import AttachedRun, Attendance
-from sampan.lib.dataclass import dataclass
+from sampan.lib.structs import Collaborator
 from sampan.server.call import EngineCall
 from sampan.server.connection import NoResponse
 from sampan.server.errors import describe_failure
@@ -34,8 +34,7 @@ from sampan.wire.stdcopy import HEADER, Stream, frame
 STATUS_STREAM = 4  # a stream that Docker doesn't have
 
 
-@dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class RunRouter:
+class RunRouter(Collaborator, kw_only=True):
     attendance: Attendance
 
     def routes(self) -> list[EngineRoute]:

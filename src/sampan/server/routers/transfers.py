@@ -9,7 +9,7 @@ from sampan.engine.images.remote.pull import Puller
 from sampan.engine.images.remote.push import Pusher
 from sampan.engine.images.tar import Importer, Loader, Saver
 from sampan.errors import InvalidArgument
-from sampan.lib.dataclass import dataclass
+from sampan.lib.structs import Collaborator
 from sampan.oci.platform import Platform
 from sampan.server import streams
 from sampan.server.call import EngineCall
@@ -27,8 +27,7 @@ class _ImportChoices(TypedDict):
     platform: Platform | None
 
 
-@dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class TransfersRouter:
+class TransfersRouter(Collaborator, kw_only=True):
     puller: Puller
     importer: Importer
     pusher: Pusher

@@ -8,8 +8,9 @@ here. What no image used is dropped.
 
 from collections.abc import Sequence
 
+from msgspec import Struct
+
 from sampan.errors import InvalidArgument, NotFound
-from sampan.lib.dataclass import dataclass
 from sampan.lib.tar.reader import Readable
 from sampan.oci import image_config
 from sampan.oci.descriptor import Descriptor
@@ -61,8 +62,7 @@ class InvalidDiffId(InvalidArgument):
         super().__init__(f'invalid diffID for layer {index}: expected "{expected}", got "{found}"')
 
 
-@dataclass(frozen=True, slots=True)
-class LoadedImage:
+class LoadedImage(Struct, frozen=True):
     """One image of the archive; `replaced` are names that pointed to another image before."""
 
     image: Image
@@ -70,8 +70,7 @@ class LoadedImage:
     replaced: tuple[tuple[Reference, Digest], ...]
 
 
-@dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class ImageLoader(StoreUser):
+class ImageLoader(StoreUser, kw_only=True):
     """Thread-safe; `load` blocks on the stream and the disk."""
 
     def load(

@@ -16,7 +16,8 @@ import re
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 
-from sampan.lib.dataclass import dataclass, field
+from msgspec import Struct, field
+
 from sampan.lib.tar.reader import BLOCK, CHUNK, Bytes, Readable, TarEntry, TarKind, TarReader
 from sampan.oci.digest import PREFIX, Digest, InvalidDigest, parse_digest, sha256_of
 from sampan.oci.platform import Platform
@@ -66,8 +67,7 @@ class KnownLayers:
         return digest if self._content.has(digest) else None
 
 
-@dataclass(slots=True)
-class ArchiveMembers:
+class ArchiveMembers(Struct):
     """The members of an archive that were read so far, by name."""
 
     lease: Lease
@@ -116,8 +116,7 @@ class ArchiveMembers:
             raise InvalidArchive("the documents and names in it are too long")
 
 
-@dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class MemberReader(StoreUser):
+class MemberReader(StoreUser, kw_only=True):
     """Thread-safe; `read` blocks on the stream and the disk."""
 
     def read(self, source: Readable, parts: ArchiveMembers) -> None:

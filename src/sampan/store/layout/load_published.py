@@ -8,8 +8,10 @@ that if the archive is one of Docker's: `docker save` wrote it for the archive a
 from collections import deque
 from collections.abc import Iterator
 
+from msgspec import Struct
+from msgspec.structs import replace
+
 from sampan.errors import SampanError
-from sampan.lib.dataclass import dataclass, replace
 from sampan.oci import image_config, mediatypes
 from sampan.oci.descriptor import Descriptor
 from sampan.oci.digest import Digest
@@ -22,8 +24,7 @@ from sampan.store.layout.load_index import parse_names
 from sampan.store.layout.load_members import ArchiveMembers
 
 
-@dataclass(frozen=True, slots=True)
-class PublishedImage:
+class PublishedImage(Struct, frozen=True):
     """`images` by their manifests, as far as they are wanted; `configs` of all that are there;
     `documents` are all of the top's that are there, itself too."""
 

@@ -5,7 +5,8 @@ Layers stay compressed then: nothing is read twice, and the digests are those of
 
 from collections.abc import Sequence
 
-from sampan.lib.dataclass import dataclass
+from msgspec import Struct
+
 from sampan.oci.descriptor import Descriptor
 from sampan.oci.digest import Digest
 from sampan.oci.manifest import Manifest
@@ -14,8 +15,7 @@ from sampan.store.content import ContentStore
 from sampan.store.images import Image, ImageStore, NamedImage
 
 
-@dataclass(frozen=True, slots=True)
-class PublishedCopy:
+class PublishedCopy(Struct, frozen=True):
     """`layers` are those of `image`, the one that readers without an idea of platforms get;
     `blobs` are all that the top refers to and that is here, itself too."""
 

@@ -11,7 +11,8 @@ from collections.abc import Callable
 from contextlib import AbstractContextManager, nullcontext
 from pathlib import Path
 
-from sampan.lib.dataclass import dataclass
+from msgspec import Struct
+
 from sampan.lib.tar.reader import Bytes, Readable, TarReader
 from sampan.linux.beneath import resolve_beneath
 from sampan.linux.file_owner import act_as
@@ -25,8 +26,7 @@ from sampan.store.trees.extractor import Extractor
 Ahead = Callable[[Readable], AbstractContextManager[Readable]]
 
 
-@dataclass(frozen=True, slots=True)
-class Unpacked:
+class Unpacked(Struct, frozen=True):
     """`size_bytes` is the sum of the files' sizes; `diff_id` is None if nobody hashed."""
 
     diff_id: Digest | None

@@ -11,8 +11,8 @@ from typing import Protocol
 
 import zstandard
 from isal import isal_zlib
+from msgspec import Struct
 
-from sampan.lib.dataclass import dataclass
 from sampan.lib.tar.reader import CHUNK, Bytes
 from sampan.oci import mediatypes
 from sampan.oci.descriptor import Descriptor
@@ -36,8 +36,7 @@ _DOCKER_TYPES = _OCI_TYPES | {
 }
 
 
-@dataclass(frozen=True, slots=True)
-class Form:
+class Form(Struct, frozen=True):
     """The compression for layers; `forces` also repacks those with another compression."""
 
     compression: Compression = Compression.GZIP

@@ -11,7 +11,8 @@ from collections.abc import Callable
 from enum import IntEnum
 from pathlib import Path
 
-from sampan.lib.dataclass import dataclass
+from msgspec import Struct
+
 from sampan.lib.tar.writer import Writable
 from sampan.linux.idmap import IdMap
 from sampan.store.trees.archive import Fill, TreeWriter, is_opaque, is_whiteout
@@ -25,8 +26,7 @@ class ChangeKind(IntEnum):
     DELETED = 2
 
 
-@dataclass(frozen=True, slots=True)
-class PathChange:
+class PathChange(Struct, frozen=True):
     kind: ChangeKind
     path: str  # absolute inside the container
 

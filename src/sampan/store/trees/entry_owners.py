@@ -9,8 +9,8 @@ from collections.abc import Callable
 from functools import partial
 
 import msgspec
+from msgspec import Struct
 
-from sampan.lib.dataclass import dataclass
 from sampan.lib.tar.reader import TarEntry
 from sampan.linux.idmap import IdMap
 
@@ -22,8 +22,7 @@ _BYTES_2 = 20
 Change = Callable[[TarEntry], TarEntry]
 
 
-@dataclass(frozen=True, slots=True)
-class OwnerTranslation:
+class OwnerTranslation(Struct, frozen=True):
     """Translates a file's owner and its extended attributes into or out of a user namespace."""
 
     owner: Callable[[int, int], tuple[int, int]]

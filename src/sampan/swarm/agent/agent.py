@@ -18,8 +18,8 @@ from msgspec.structs import replace
 
 from sampan.errors import SampanError, Unavailable
 from sampan.lib.concurrency.clock import NANOS, Clock
-from sampan.lib.dataclass import dataclass
 from sampan.lib.log import fields
+from sampan.lib.structs import Collaborator
 from sampan.swarm.agent.executor import Executor
 from sampan.swarm.agent.link import ManagerLink, PeerManagers
 from sampan.swarm.agent.log_publisher import LogPublisher
@@ -50,8 +50,7 @@ class SessionEnded(Unavailable):
         super().__init__("the manager ended the session")
 
 
-@dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class Agent:
+class Agent(Collaborator, kw_only=True):
     """Keeps a session with some manager and passes its assignments to the worker."""
 
     executor: Executor

@@ -11,10 +11,10 @@ from collections.abc import Iterator, Sequence
 from ipaddress import ip_address
 
 import msgspec
+from msgspec import Struct
 from msgspec.structs import replace
 
 from sampan.errors import InvalidArgument, Unsupported
-from sampan.lib.dataclass import dataclass
 from sampan.network.bridge.device import derive_mac
 from sampan.swarm.agent.templates import Expander
 from sampan.swarm.model import Node, Task, TaskAttachment
@@ -57,8 +57,7 @@ class ImageRequired(InvalidArgument):
         super().__init__("dockerexec: image required")
 
 
-@dataclass(frozen=True, slots=True)
-class PlacedFile:
+class PlacedFile(Struct, frozen=True):
     """A secret or config that lies on the host and appears at `target`."""
 
     host_path: str

@@ -11,8 +11,9 @@ any other SampanError is final (see steps.py for what it makes of the task).
 from collections.abc import AsyncGenerator, Sequence
 from typing import Protocol
 
+from msgspec import Struct
+
 from sampan.errors import SampanError, Unavailable
-from sampan.lib.dataclass import dataclass
 from sampan.swarm.agent.dependencies import Dependencies
 from sampan.swarm.messages import TaskLogLine, TaskLogOptions
 from sampan.swarm.model import ContainerStatus, Node, NodeDescription, Task
@@ -35,16 +36,14 @@ class TaskExited(SampanError):
 UNHEALTHY = "dockerexec: unhealthy container"
 
 
-@dataclass(frozen=True, slots=True)
-class ObservedTask:
+class ObservedTask(Struct, frozen=True):
     """A task's container, if it has one, and its host-mode ports."""
 
     container: ContainerStatus | None = None
     ports: tuple[PortConfig, ...] = ()
 
 
-@dataclass(frozen=True, slots=True)
-class TaskUsage:
+class TaskUsage(Struct, frozen=True):
     """Processor time, and the connections that were accepted from others."""
 
     cpu_ns: int = 0

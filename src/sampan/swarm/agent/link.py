@@ -8,9 +8,10 @@ from contextlib import AbstractAsyncContextManager, aclosing, asynccontextmanage
 from typing import Protocol, cast
 
 import msgspec
+from msgspec import field
 
 from sampan.lib.concurrency.clock import NANOS
-from sampan.lib.dataclass import dataclass, field
+from sampan.lib.structs import Collaborator
 from sampan.swarm.dispatcher import routes
 from sampan.swarm.dispatcher.dispatcher import NodeDispatcher
 from sampan.swarm.dispatcher.logs import LogBroker
@@ -38,8 +39,7 @@ class ManagerLink(Protocol):
         """Make one of a session's calls (dispatcher/routes.py); 0 means the method's time-out."""
 
 
-@dataclass(slots=True, eq=False, repr=False)
-class PeerLink:
+class PeerLink(Collaborator):
     """The link to a manager on another node."""
 
     client: PeerClient
@@ -63,8 +63,7 @@ class PeerLink:
         return await self.client.call(self.address, method, question, timeout_s=timeout_s)
 
 
-@dataclass(slots=True, eq=False, repr=False)
-class LocalLink:
+class LocalLink(Collaborator):
     """The link of a manager's own agent, without a network."""
 
     dispatcher: NodeDispatcher
@@ -83,8 +82,7 @@ class LocalLink:
         return cast("Reply", await serve(self.node_id, question))
 
 
-@dataclass(slots=True, eq=False, repr=False)
-class PeerManagers:
+class PeerManagers(Collaborator):
     """Picks managers for an agent. `own` returns this node's own manager, which comes first.
 
     `addresses` is kept current by the node's membership, which keeps them for the next start too.

@@ -2,10 +2,10 @@
 
 from typing import Protocol
 
+from msgspec import Struct
 from msgspec.structs import asdict, replace
 
 from sampan.errors import Internal
-from sampan.lib.dataclass import dataclass
 from sampan.swarm import tokens
 from sampan.swarm.control import views
 from sampan.swarm.control.lookup import check_version
@@ -16,8 +16,7 @@ from sampan.wire.swarm import RaftConfig, SwarmSpec
 from sampan.wire.swarm_views import ClusterInfo, JoinTokens, SwarmView, UnlockKey
 
 
-@dataclass(frozen=True, slots=True)
-class Rotations:
+class Rotations(Struct, frozen=True):
     """The secrets that an update of the swarm replaces."""
 
     worker_token: bool = False

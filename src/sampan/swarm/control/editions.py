@@ -12,10 +12,10 @@ import binascii
 from collections.abc import Iterator, Sequence
 from typing import TypeVar
 
+from msgspec import Struct
 from msgspec.structs import replace
 
 from sampan.errors import InvalidArgument
-from sampan.lib.dataclass import dataclass
 from sampan.lib.go import gotime
 from sampan.runtime.signals import parse_signal
 from sampan.swarm.agent.dependencies import list_file_ids
@@ -36,8 +36,7 @@ NEW, PREVIOUS = "new", "previous"
 Item = TypeVar("Item", Secret, Config)
 
 
-@dataclass(frozen=True, slots=True)
-class ContentUpdate:
+class ContentUpdate(Struct, frozen=True):
     """The options of an update. `content` is new, previous, or "" from Docker's clients; `reaction`
     is a signal, `restart`, `nothing`, or "" to leave it to the label.
     """
@@ -46,8 +45,7 @@ class ContentUpdate:
     reaction: str = ""
 
 
-@dataclass(frozen=True, slots=True)
-class ContentReaction:
+class ContentReaction(Struct, frozen=True):
     """The effect of new content on tasks: none, a signal, or their replacement."""
 
     signal: str = ""

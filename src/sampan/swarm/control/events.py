@@ -5,7 +5,8 @@ and the swarm itself have no events; changes that clients can't see (a heartbeat
 are told as plain updates only where dockerd does.
 """
 
-from sampan.lib.dataclass import dataclass
+from msgspec import Struct
+
 from sampan.swarm.model import Config, Network, Node, Object, Secret, Service
 from sampan.swarm.store.interface import StoreAction, StoreEvent
 
@@ -16,8 +17,7 @@ _ACTIONS = {
 }
 
 
-@dataclass(frozen=True, slots=True)
-class ClientEvent:
+class ClientEvent(Struct, frozen=True):
     type: str
     action: str
     actor_id: str

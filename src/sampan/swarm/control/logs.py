@@ -10,8 +10,9 @@ from contextlib import aclosing
 from typing import Protocol
 from urllib.parse import quote_plus
 
+from msgspec import Struct
+
 from sampan.errors import Internal, SampanError
-from sampan.lib.dataclass import dataclass
 from sampan.lib.go import gotime
 from sampan.swarm.control.lookup import find
 from sampan.swarm.messages import TaskLogLine, TaskLogOptions
@@ -38,8 +39,7 @@ class LogSource(Protocol):
         ...
 
 
-@dataclass(frozen=True, slots=True)
-class LogRequest:
+class LogRequest(Struct, frozen=True):
     """A client's request: `options` select records, the other two say how to write them."""
 
     options: TaskLogOptions

@@ -9,10 +9,10 @@ from collections.abc import Container, Mapping, Sequence
 from contextlib import suppress
 from typing import Protocol
 
+from msgspec import Struct
 from msgspec.structs import replace
 
 from sampan.errors import Internal, InvalidArgument
-from sampan.lib.dataclass import dataclass
 from sampan.swarm.control import views
 from sampan.swarm.control.lookup import find, has_prefix, remove
 from sampan.swarm.control.refusals import FailedPrecondition, OutOfSequence
@@ -31,8 +31,7 @@ MEMBERSHIPS = frozenset({"accepted", "pending"})
 DEMOTION_S = 20.0  # etcd refuses to remove a member for some seconds after another has joined
 
 
-@dataclass(frozen=True, slots=True)
-class ManagerState:
+class ManagerState(Struct, frozen=True):
     """A manager's state in the store: whether it leads, and whether it answers."""
 
     leads: bool

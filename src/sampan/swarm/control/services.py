@@ -13,8 +13,8 @@ from collections.abc import Callable, Sequence
 from msgspec.structs import replace
 
 from sampan.errors import Internal
-from sampan.lib.dataclass import dataclass
 from sampan.lib.go import gotime
+from sampan.lib.structs import Collaborator
 from sampan.swarm.control import views
 from sampan.swarm.control.lookup import find, has_prefix, remove, write
 from sampan.swarm.control.references import check_references, resolve_networks
@@ -58,8 +58,7 @@ FILTERS = ("id", "name", "label", "mode", "runtime")
 PREVIOUS = "previous"
 
 
-@dataclass(slots=True, eq=False, repr=False)
-class SwarmServices:
+class SwarmServices(Collaborator):
     store: Store
     random_name: Callable[[], str]
 

@@ -2,6 +2,7 @@
 
 from msgspec.structs import replace
 
+from sampan.lib.cron import CronSchedule
 from sampan.lib.go import gotime
 from sampan.swarm import ca
 from sampan.swarm.control.lookup import describe_object
@@ -19,7 +20,6 @@ from sampan.swarm.model import (
     TaskStatus,
 )
 from sampan.swarm.orchestrator.scheduled import find_next_due
-from sampan.swarm.schedules import CronSchedule
 from sampan.swarm.service_labels import find_schedule
 from sampan.swarm.store.tables import Tables
 from sampan.wire.networks import IPAMConfig

@@ -13,7 +13,7 @@ from typing import Protocol
 
 from sampan.errors import SampanError
 from sampan.lib.concurrency.clock import NANOS, Clock
-from sampan.lib.dataclass import dataclass
+from sampan.lib.structs import Collaborator
 from sampan.swarm.dispatcher.sessions import NodeSession
 
 PATIENCE_NS = 3 * NANOS
@@ -26,8 +26,7 @@ class OtherNodes(Protocol):
     async def settle(self, revision: int) -> None: ...
 
 
-@dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class Barriers:
+class Barriers(Collaborator, kw_only=True):
     """Waits for nodes to apply changes. `followed` returns the last revision that sessions saw."""
 
     sessions: Callable[[], Iterable[NodeSession]]

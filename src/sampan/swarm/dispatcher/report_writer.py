@@ -9,11 +9,11 @@ hold up the others: after some tries each is written alone.
 import asyncio
 from collections.abc import Iterable, Sequence
 
+from msgspec import Struct, field
 from msgspec.structs import replace
 
 from sampan.errors import SampanError, Unavailable
 from sampan.lib.concurrency.clock import NANOS, Clock
-from sampan.lib.dataclass import dataclass, field
 from sampan.swarm.messages import TaskReport
 from sampan.swarm.model import Task
 from sampan.swarm.states import TaskState, can_become
@@ -25,8 +25,7 @@ TOGETHER, ALONE = 3, 20  # tries
 LOST_NS = NANOS // 100
 
 
-@dataclass(slots=True, eq=False)
-class _Call:
+class _Call(Struct, eq=False):
     """One caller's reports."""
 
     node_id: str

@@ -18,9 +18,9 @@ from typing import Any
 
 import aiohttp
 import msgspec
+from msgspec import Struct
 
 from sampan.errors import Internal, Unavailable
-from sampan.lib.dataclass import dataclass
 from sampan.lib.web.failures import describe_failure
 from sampan.swarm.concurrency import split_lines
 
@@ -81,8 +81,7 @@ def make_claim(key: str, value: str, **more: str) -> Answer:
     }
 
 
-@dataclass(slots=True)
-class Login:
+class Login(Struct):
     """A user's token for an etcd with authentication; "" until the first log-in. etcd forgets
     tokens. `password` is called for each log-in, so a new one counts at once; it raises OSError.
     """

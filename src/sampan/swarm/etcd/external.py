@@ -14,8 +14,9 @@ from collections.abc import Sequence
 from pathlib import Path
 from urllib.parse import urlsplit
 
+from msgspec import Struct
+
 from sampan.errors import Conflict, InvalidArgument, Unavailable
-from sampan.lib.dataclass import dataclass
 from sampan.lib.tls import client_context
 from sampan.swarm.etcd.client import (
     EtcdClient,
@@ -72,8 +73,7 @@ class NoForce(InvalidArgument):
         )
 
 
-@dataclass(frozen=True, slots=True)
-class ExternalEtcd:
+class ExternalEtcd(Struct, frozen=True):
     """The settings of an external etcd. `prefix` begins and ends with a slash; without `ca` the
     machine's roots are trusted.
     """

@@ -9,8 +9,9 @@ import asyncio
 from collections.abc import Mapping
 from typing import Protocol
 
+from msgspec import Struct
+
 from sampan.errors import InvalidArgument
-from sampan.lib.dataclass import dataclass
 from sampan.swarm.etcd.client import Answer, EtcdClient, EtcdRefused, EtcdSilent
 from sampan.swarm.store.interface import NoQuorum
 
@@ -28,8 +29,7 @@ class LossOfQuorum(InvalidArgument):
         super().__init__("can't remove member from the raft: this would result in a loss of quorum")
 
 
-@dataclass(frozen=True, slots=True)
-class EtcdMember:
+class EtcdMember(Struct, frozen=True):
     """A member of etcd. `id` is hexadecimal; `name` is empty until the member has started."""
 
     id: str
@@ -38,8 +38,7 @@ class EtcdMember:
     is_learner: bool
 
 
-@dataclass(frozen=True, slots=True)
-class EtcdStatus:
+class EtcdStatus(Struct, frozen=True):
     """One member's view of the cluster. `leader` is empty while there is none."""
 
     member: str

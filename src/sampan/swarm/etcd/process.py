@@ -22,9 +22,9 @@ from contextlib import suppress
 from pathlib import Path
 
 import msgspec
+from msgspec import Struct, field
 
 from sampan.errors import Unsupported
-from sampan.lib.dataclass import dataclass, field
 from sampan.lib.log import fields
 from sampan.lib.needs import ETCD, SETPRIV, Need
 
@@ -49,15 +49,13 @@ class EtcdMissing(Unsupported):
         )
 
 
-@dataclass(frozen=True, slots=True)
-class NodeTlsFiles:
+class NodeTlsFiles(Struct, frozen=True):
     certificate: Path
     key: Path
     ca: Path
 
 
-@dataclass(frozen=True, slots=True)
-class MemberSettings:
+class MemberSettings(Struct, frozen=True):
     """The settings of one etcd member. `initial` (name to peer URL) counts at its first start."""
 
     name: str

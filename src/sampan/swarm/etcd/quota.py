@@ -18,8 +18,9 @@ from collections import deque
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 
+from msgspec import Struct
+
 from sampan.errors import SampanError
-from sampan.lib.dataclass import dataclass
 from sampan.lib.log import fields
 from sampan.lib.units import binary_size
 from sampan.swarm.etcd.client import Answer, EtcdClient, EtcdRefused, encode_base64, select_prefix
@@ -40,8 +41,7 @@ _WHOLE: Answer = {
 }
 
 
-@dataclass(frozen=True, slots=True)
-class EtcdSpace:
+class EtcdSpace(Struct, frozen=True):
     """The space of one member. `used_bytes` is what compacting leaves, and lags by one write. The
     file's `size_bytes` counts for the quota and shrinks only by defragmenting.
     """

@@ -18,8 +18,8 @@ from urllib.parse import urlsplit
 
 from sampan.errors import SampanError
 from sampan.lib.concurrency.workers import Workers
-from sampan.lib.dataclass import dataclass
 from sampan.lib.log import fields
+from sampan.lib.structs import Collaborator
 from sampan.linux.net import tcpdiag
 from sampan.linux.net.tcpdiag import TcpConnection
 from sampan.swarm.etcd.members import EtcdMember
@@ -30,8 +30,7 @@ PERIOD_S = 1.0
 REPEATS = 4  # 0.2 s, and twice the pause before each further time
 
 
-@dataclass(slots=True, eq=False, repr=False)
-class SilentPeers:
+class SilentPeers(Collaborator):
     """Aborts dead connections between etcd members. This member listens at `own_port`."""
 
     own_port: int

@@ -9,8 +9,9 @@ import ipaddress
 import socket
 from collections.abc import Sequence
 
+from msgspec import Struct
+
 from sampan.errors import InvalidArgument
-from sampan.lib.dataclass import dataclass
 from sampan.swarm.membership.defaults import LISTEN_PORT
 
 BAD_LISTEN = "listen address must be an IP address or network interface (with optional port number)"
@@ -25,8 +26,7 @@ NO_IP = "could not find the system's IP address"
 AMBIGUOUS = "could not choose an IP address to advertise since this system has multiple addresses"
 
 
-@dataclass(frozen=True, slots=True)
-class Interface:
+class Interface(Struct, frozen=True):
     """A network interface that is up; its `addresses` have no prefix lengths."""
 
     name: str
@@ -34,8 +34,7 @@ class Interface:
     loopback: bool = False
 
 
-@dataclass(frozen=True, slots=True)
-class NodeAddresses:
+class NodeAddresses(Struct, frozen=True):
     """A node's addresses. `advertise` has a port, and is empty until the route to a manager tells
     it.
     """

@@ -3,10 +3,10 @@
 import ipaddress
 from collections.abc import Sequence
 
+from msgspec import Struct
 from msgspec.structs import replace
 
 from sampan.errors import InvalidArgument
-from sampan.lib.dataclass import dataclass
 from sampan.lib.go.gotime import NANOS
 from sampan.swarm import ca, tokens
 from sampan.swarm.control.cluster import merge_specs
@@ -44,8 +44,7 @@ SETTINGS = SwarmSpec(
 AVAILABILITIES = ("active", "pause", "drain")
 
 
-@dataclass(frozen=True, slots=True)
-class NetworkChoice:
+class NetworkChoice(Struct, frozen=True):
     """The settings of `swarm init` for the swarm's networks."""
 
     pools: tuple[str, ...] = DEFAULT_POOLS

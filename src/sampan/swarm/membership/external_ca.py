@@ -17,7 +17,6 @@ import aiohttp
 import msgspec
 
 from sampan.errors import InvalidArgument, Unavailable
-from sampan.lib.dataclass import dataclass
 from sampan.lib.log import fields
 from sampan.lib.tls import client_context
 from sampan.lib.web.bodies import read_up_to
@@ -84,8 +83,7 @@ def list_signer_urls(cluster: Cluster, root: str) -> list[str]:
     ]
 
 
-@dataclass(frozen=True, slots=True)
-class ExternalSigner:
+class ExternalSigner(msgspec.Struct, frozen=True):
     """Calls external CAs. `tls` returns the manager's own certificate, once it has one."""
 
     tls: Callable[[], NodeTlsFiles | None]

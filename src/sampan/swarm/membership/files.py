@@ -24,7 +24,6 @@ from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
 from sampan.errors import DataLoss, Unauthenticated
 from sampan.lib.atomicfile import write_atomic
-from sampan.lib.dataclass import dataclass
 from sampan.swarm import tokens
 from sampan.swarm.etcd.process import NodeTlsFiles
 from sampan.swarm.model import Cluster
@@ -82,8 +81,7 @@ class _Sealed(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     nonce: bytes = b""  # empty: not encrypted
 
 
-@dataclass(frozen=True, slots=True)
-class NodeFiles:
+class NodeFiles(msgspec.Struct, frozen=True):
     """Reads and writes a member's files. All methods block."""
 
     folder: Path

@@ -6,7 +6,7 @@ from aiohttp.web import Response, StreamResponse
 from msgspec.structs import replace
 
 from sampan.errors import InvalidArgument
-from sampan.lib.dataclass import dataclass
+from sampan.lib.structs import Collaborator
 from sampan.swarm.etcd.client import EtcdRefused, EtcdSilent
 from sampan.swarm.etcd.members import EtcdMember, Members
 from sampan.swarm.membership import documents
@@ -42,8 +42,7 @@ class OtherStore(InvalidArgument):
         )
 
 
-@dataclass(slots=True, eq=False, repr=False)
-class MembershipRoutes:
+class MembershipRoutes(Collaborator):
     store: Store
     authority: Authority
     members: Members | None  # None with an external etcd

@@ -10,7 +10,7 @@ from contextlib import suppress
 from msgspec.structs import replace
 
 from sampan.errors import SampanError
-from sampan.lib.dataclass import dataclass
+from sampan.lib.structs import Collaborator
 from sampan.swarm.control.control import ManagerApi
 from sampan.swarm.control.logs import LogSource
 from sampan.swarm.model import Network, Node
@@ -22,8 +22,7 @@ from sampan.wire.swarm_views import InitRequest, JoinRequest, SwarmStanding
 READY_S = 10.0
 
 
-@dataclass(slots=True, eq=False, repr=False)
-class SwarmApi:
+class SwarmApi(Collaborator):
     """Implements the backends of the swarm's routers."""
 
     node: SwarmNode

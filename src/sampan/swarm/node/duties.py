@@ -11,7 +11,8 @@
 from collections.abc import Awaitable, Callable, Sequence
 from pathlib import Path
 
-from sampan.lib.dataclass import dataclass
+from msgspec import Struct
+
 from sampan.swarm.etcd.external import ExternalEtcd
 from sampan.swarm.leader import SwarmComponent
 from sampan.swarm.peer.client import ManagerCaller, PeerClient
@@ -19,24 +20,21 @@ from sampan.swarm.peer.server import PeerRoute
 from sampan.swarm.store.interface import Store
 
 
-@dataclass(frozen=True, slots=True)
-class ManagerContext:
+class ManagerContext(Struct, frozen=True):
     node_id: str
     store: Store
     client: PeerClient
     is_store_silent: Callable[[], bool]  # its etcd doesn't answer at all
 
 
-@dataclass(frozen=True, slots=True)
-class ManagerSide:
+class ManagerSide(Struct, frozen=True):
     """A manager's routes, and the components that run beside them."""
 
     routes: Sequence[PeerRoute] = ()
     components: Sequence[SwarmComponent] = ()
 
 
-@dataclass(frozen=True, slots=True)
-class AgentContext:
+class AgentContext(Struct, frozen=True):
     """The inputs of an agent. The managers of `caller` are kept current; `folder` is its own."""
 
     node_id: str
@@ -47,8 +45,7 @@ class AgentContext:
     exchange_addr: str
 
 
-@dataclass(frozen=True, slots=True)
-class Duties:
+class Duties(Struct, frozen=True):
     """Called anew for each time that the node takes the part.
 
     `leave`: remove the containers and networks that the swarm has put here; idempotent.

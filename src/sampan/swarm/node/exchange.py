@@ -10,8 +10,8 @@ import asyncio
 import logging
 from collections.abc import Sequence
 
-from sampan.lib.dataclass import dataclass
 from sampan.lib.log import fields
+from sampan.lib.structs import Collaborator
 from sampan.swarm.ca import NodeSubject
 from sampan.swarm.membership.addresses import split_address
 from sampan.swarm.node.identity import NodeIdentity, get_store_addresses
@@ -23,8 +23,7 @@ log = logging.getLogger(__name__)
 AGAIN_S = 30.0
 
 
-@dataclass(slots=True, eq=False, repr=False)
-class ExchangeServer:
+class ExchangeServer(Collaborator):
     identity: NodeIdentity
     credentials: NodeCredentials
     routes: Sequence[PeerRoute]

@@ -8,7 +8,8 @@ leave   the last manager takes the swarm's objects with it
 import asyncio
 import logging
 
-from sampan.lib.dataclass import replace
+from msgspec.structs import replace
+
 from sampan.lib.log import fields
 from sampan.swarm.etcd.client import EtcdSilent
 from sampan.swarm.etcd.election import Election

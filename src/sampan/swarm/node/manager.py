@@ -22,7 +22,6 @@ from socket import socket
 from msgspec.structs import replace
 
 from sampan.errors import DataLoss, InvalidArgument, SampanError
-from sampan.lib import dataclass as dataclasses
 from sampan.lib.concurrency.workers import Workers
 from sampan.lib.log import fields
 from sampan.swarm.allocator.subnets import make_ingress_network
@@ -196,7 +195,7 @@ class ManagerRole:
             return
         answer = await self._join_store(settings.peer_url)
         initial = {**answer.initial, settings.name: settings.peer_url}
-        self.process.settings = dataclasses.replace(settings, initial=initial)
+        self.process.settings = replace(settings, initial=initial)
         await self._run_etcd(stack)
         await self._ask_until_done(PROMOTION, Promotion(member_id=answer.member_id))
         await self._identity.save(replace(self._identity.state, store_joined=True))

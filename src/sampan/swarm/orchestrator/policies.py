@@ -7,8 +7,9 @@ first, watched for 5 s, paused at the first failure.
 
 from enum import StrEnum
 
+from msgspec import Struct
+
 from sampan.lib.concurrency.clock import NANOS
-from sampan.lib.dataclass import dataclass
 from sampan.swarm.model import Service
 from sampan.wire.services import (
     NetworkAttachmentConfig,
@@ -52,16 +53,14 @@ class Order(StrEnum):
     START_FIRST = "start-first"
 
 
-@dataclass(frozen=True, slots=True)
-class TaskRestartPolicy:
+class TaskRestartPolicy(Struct, frozen=True):
     condition: Condition = Condition.ANY
     delay_ns: int = RESTART_DELAY_NS
     max_attempts: int = 0  # 0: any number
     window_ns: int = 0  # 0: all that ever happened counts
 
 
-@dataclass(frozen=True, slots=True)
-class Rollout:
+class Rollout(Struct, frozen=True):
     """How an update, or a rollback, is carried out."""
 
     parallelism: int = 1  # 0: all at once

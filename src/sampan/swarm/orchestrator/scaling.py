@@ -10,10 +10,10 @@ moment in it needed.
 import math
 from collections.abc import Mapping, Sequence
 
+from msgspec import Struct
 from msgspec.structs import replace
 
 from sampan.lib.concurrency.clock import NANOS
-from sampan.lib.dataclass import dataclass
 from sampan.swarm.model import ScalingStatus
 
 NEAR = 0.1
@@ -24,8 +24,7 @@ CPU, REQUESTS = "% of a processor", " connections/s"  # what loads are counted i
 Loads = Mapping[str, Sequence[int]]  # of the tasks that run, by unit
 
 
-@dataclass(frozen=True, slots=True)
-class Scaling:
+class Scaling(Struct, frozen=True):
     """A service's autoscaling settings. The aims for one task are `cpu` (percent of its limit, or
     of one processor) and `requests` (connections a second); 0 means no aim.
     """

@@ -9,11 +9,11 @@ from collections.abc import Iterable, Iterator
 from msgspec.structs import replace
 
 from sampan.lib.concurrency.clock import NANOS
+from sampan.lib.cron import CronSchedule
 from sampan.swarm.model import JobStatus, Node, Service, Task
 from sampan.swarm.orchestrator.policies import Mode, get_job_counts, get_mode
 from sampan.swarm.orchestrator.tasks import has_task_ended, is_unusable, is_wanted
 from sampan.swarm.reconciler import Group, Reconciler
-from sampan.swarm.schedules import CronSchedule
 from sampan.swarm.service_labels import REPLACE, WAIT, find_schedule, get_overlap
 from sampan.swarm.states import TaskState
 from sampan.swarm.store.interface import StoreAction, StoreEvent, Update

@@ -19,9 +19,9 @@ from typing import cast
 
 import aiohttp
 import msgspec
+from msgspec import Struct
 
 from sampan.errors import Unavailable
-from sampan.lib.dataclass import dataclass
 from sampan.lib.web.failures import describe_failure
 from sampan.swarm.concurrency import split_lines
 from sampan.swarm.peer import faults
@@ -178,8 +178,7 @@ class PeerClient:
             self._session = None
 
 
-@dataclass(frozen=True, slots=True)
-class ManagerCaller:
+class ManagerCaller(Struct, frozen=True):
     """A node's client together with the managers that the node knows."""
 
     client: PeerClient

@@ -11,16 +11,15 @@ from types import NoneType
 from typing import Generic, TypeVar, cast
 
 from aiohttp import web
+from msgspec import Struct
 
-from sampan.lib.dataclass import dataclass
 from sampan.swarm.peer.server import MEMBERS, PeerCall, PeerRoute
 
 Question = TypeVar("Question")
 Reply = TypeVar("Reply")
 
 
-@dataclass(frozen=True, slots=True)
-class PeerMethod(Generic[Question, Reply]):
+class PeerMethod(Struct, Generic[Question, Reply], frozen=True):
     """A call with one JSON value each way. `roles` may make it; a `NoneType` question: no body."""
 
     path: str

@@ -18,9 +18,9 @@ from typing import Any, TypeVar
 
 import msgspec
 from aiohttp import web
+from msgspec import Struct
 
 from sampan.errors import Denied, Internal, InvalidArgument, SampanError, Unauthenticated
-from sampan.lib.dataclass import dataclass
 from sampan.lib.log import fields
 from sampan.swarm.ca import NodeSubject, read_identity
 from sampan.swarm.peer import faults
@@ -91,8 +91,7 @@ class PeerCall:
 Handler = Callable[[PeerCall], Awaitable[web.StreamResponse]]
 
 
-@dataclass(frozen=True, slots=True)
-class PeerRoute:
+class PeerRoute(Struct, frozen=True):
     method: str
     path: str  # may hold {name} parts: call.request.match_info
     roles: frozenset[str]

@@ -8,8 +8,9 @@ import re
 from collections.abc import Iterable, Sequence
 from ipaddress import ip_address, ip_network
 
+from msgspec import Struct
+
 from sampan.errors import InvalidArgument
-from sampan.lib.dataclass import dataclass
 from sampan.swarm.model import Node
 from sampan.wire.services import PlatformSpec
 
@@ -22,8 +23,7 @@ _VALUE = re.compile(r"[a-z0-9:\-_\s.*()?+\[\]\\^$|/]+", re.IGNORECASE)
 _GO_ARCHITECTURES = {"x86_64": "amd64", "aarch64": "arm64"}
 
 
-@dataclass(frozen=True, slots=True)
-class Constraint:
+class Constraint(Struct, frozen=True):
     key: str
     equal: bool
     value: str

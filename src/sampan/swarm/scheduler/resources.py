@@ -7,15 +7,15 @@ pieces (`gpu=a`, `gpu=b`); tasks always ask for a number, and are told which pie
 from collections.abc import Iterable, Mapping
 from typing import Self
 
-from sampan.lib.dataclass import dataclass, field
+from msgspec import Struct, field
+
 from sampan.swarm.model import Task
 from sampan.wire.services import DiscreteResource, GenericResource, NamedResource, ResourceAmounts
 
 Piece = tuple[str, str]  # kind and name
 
 
-@dataclass(slots=True)
-class Amounts:
+class Amounts(Struct):
     """The resources that a node has free, or that a task reserves."""
 
     nano_cpus: int = 0

@@ -15,8 +15,9 @@ from contextlib import AbstractContextManager, suppress
 from enum import StrEnum
 from typing import Protocol
 
+from msgspec import Struct
+
 from sampan.errors import AlreadyExists, NotFound, SampanError, Unavailable
-from sampan.lib.dataclass import dataclass
 from sampan.swarm.model import Node, Object
 from sampan.swarm.store.tables import Tables
 
@@ -49,22 +50,19 @@ class ObjectNameTaken(AlreadyExists):
         super().__init__(f"name conflicts with an existing object: {kind} {name} already exists")
 
 
-@dataclass(frozen=True, slots=True)
-class Create:
+class Create(Struct, frozen=True):
     """Creates an object. A name in use raises NameTaken, an id in use OutOfDate."""
 
     item: Object
 
 
-@dataclass(frozen=True, slots=True)
-class Update:
+class Update(Struct, frozen=True):
     """Replaces an object, if `item.version` is still its version."""
 
     item: Object
 
 
-@dataclass(frozen=True, slots=True)
-class Remove:
+class Remove(Struct, frozen=True):
     """Removes an object, if `item.version` is still its version."""
 
     item: Object
@@ -79,8 +77,7 @@ class StoreAction(StrEnum):
     REMOVED = "removed"
 
 
-@dataclass(frozen=True, slots=True)
-class StoreEvent:
+class StoreEvent(Struct, frozen=True):
     """One object's change. `old` is None for a creation; for a removal `item` is the last state."""
 
     action: StoreAction
@@ -88,8 +85,7 @@ class StoreEvent:
     old: Object | None
 
 
-@dataclass(frozen=True, slots=True)
-class StoreCommit:
+class StoreCommit(Struct, frozen=True):
     """One transaction, maybe another manager's. The tables had it when it was handed out."""
 
     revision: int

@@ -17,7 +17,8 @@ import secrets
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
-from sampan.lib.dataclass import dataclass, field
+from msgspec import Struct, field
+
 from sampan.swarm.etcd.client import Answer, EtcdClient, EtcdSilent, decode_base64, encode_base64
 from sampan.swarm.store.replica import PREFIX
 
@@ -27,26 +28,22 @@ FIRST_ATTEMPT_S, LONGEST_ATTEMPT_S = 0.6, 2.0
 PAUSE_S = 0.05
 
 
-@dataclass(slots=True)
-class Transaction:
+class Transaction(Struct):
     """Comparisons and operations, in the form of etcd's JSON gateway."""
 
     compare: list[Answer] = field(default_factory=list)
     success: list[Answer] = field(default_factory=list)
 
 
-@dataclass(frozen=True, slots=True)
-class Done:
+class Done(Struct, frozen=True):
     revision: int
 
 
-@dataclass(frozen=True, slots=True)
-class Lost:
+class Lost(Struct, frozen=True):
     """A comparison failed; nothing was written."""
 
 
-@dataclass(slots=True)
-class _Lane:
+class _Lane(Struct):
     key: str
     revision: int | None = None  # None: must be read first
 

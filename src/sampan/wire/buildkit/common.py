@@ -6,7 +6,6 @@ solver/pb/ops.proto and api/types/worker.proto. Members that nobody here reads a
 
 from enum import IntEnum
 
-from sampan.lib.dataclass import dataclass
 from sampan.wire.buildkit.protobuf import (
     Message,
     boolean,
@@ -39,12 +38,10 @@ class Code(IntEnum):
     UNAUTHENTICATED = 16
 
 
-@dataclass(slots=True)
 class Empty(Message):
     """Any message without fields that matter."""
 
 
-@dataclass(slots=True)
 class Timestamp(Message):
     seconds: int = integer(1)
     nanos: int = integer(2)
@@ -55,7 +52,6 @@ def timestamp(time_ns: int) -> Timestamp:
     return Timestamp(seconds, nanos)
 
 
-@dataclass(slots=True)
 class AnyValue(Message):
     """google.protobuf.Any: `value` is of the type that `type_url` names."""
 
@@ -63,33 +59,28 @@ class AnyValue(Message):
     value: bytes = data(2)
 
 
-@dataclass(slots=True)
 class Status(Message):
     code: int = integer(1)
     message: str = text(2)
     details: list[AnyValue] = messages(3, AnyValue)
 
 
-@dataclass(slots=True)
 class BytesMessage(Message):
     data: bytes = data(1)
 
 
-@dataclass(slots=True)
 class PlatformMessage(Message):
     Architecture: str = text(1)
     OS: str = text(2)
     Variant: str = text(3)
 
 
-@dataclass(slots=True)
 class BuildkitVersion(Message):
     package: str = text(1)
     version: str = text(2)
     revision: str = text(3)
 
 
-@dataclass(slots=True)
 class WorkerRecord(Message):
     ID: str = text(1)
     Labels: dict[str, str] = text_map(2)
@@ -97,38 +88,32 @@ class WorkerRecord(Message):
     buildkit: BuildkitVersion | None = message(5, BuildkitVersion)
 
 
-@dataclass(slots=True)
 class Position(Message):
     line: int = integer(1)
     character: int = integer(2)
 
 
-@dataclass(slots=True)
 class Range(Message):
     start: Position | None = message(1, Position)
     end: Position | None = message(2, Position)
 
 
-@dataclass(slots=True)
 class SourceInfo(Message):
     filename: str = text(1)
     data: bytes = data(2)
     language: str = text(4)
 
 
-@dataclass(slots=True)
 class OpInput(Message):
     digest: str = text(1)
     index: int = integer(2)
 
 
-@dataclass(slots=True)
 class SourceOp(Message):
     identifier: str = text(1)
     attrs: dict[str, str] = text_map(2)
 
 
-@dataclass(slots=True)
 class Op(Message):
     """The one kind that is ever made or read here: a source, and the end that names it."""
 
@@ -137,13 +122,11 @@ class Op(Message):
     platform: PlatformMessage | None = message(10, PlatformMessage)
 
 
-@dataclass(slots=True)
 class OpMetadata(Message):
     ignore_cache: bool = boolean(1)
     description: dict[str, str] = text_map(2)
 
 
-@dataclass(slots=True)
 class Location(Message):
     """`sourceIndex` counts Sources.infos."""
 
@@ -151,12 +134,10 @@ class Location(Message):
     ranges: list[Range] = messages(2, Range)
 
 
-@dataclass(slots=True)
 class Locations(Message):
     locations: list[Location] = messages(1, Location)
 
 
-@dataclass(slots=True)
 class Sources(Message):
     """The texts from which a definition was made, and the lines of each op by its digest."""
 
@@ -164,7 +145,6 @@ class Sources(Message):
     infos: list[SourceInfo] = messages(2, SourceInfo)
 
 
-@dataclass(slots=True)
 class Definition(Message):
     """`ops` are encoded Ops, the last of which names the result. Clients want `metadata`, by the
     ops' digests, to have all of them."""
@@ -174,7 +154,6 @@ class Definition(Message):
     Source: Sources | None = message(3, Sources)
 
 
-@dataclass(slots=True)
 class CapabilityRecord(Message):
     """moby.buildkit.v1.apicaps.APICap."""
 
@@ -182,7 +161,6 @@ class CapabilityRecord(Message):
     Enabled: bool = boolean(2)
 
 
-@dataclass(slots=True)
 class HealthReply(Message):
     """grpc.health.v1.HealthCheckResponse; 1 is SERVING."""
 

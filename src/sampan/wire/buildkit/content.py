@@ -6,7 +6,6 @@ the client's directories is meant.
 
 from enum import IntEnum
 
-from sampan.lib.dataclass import dataclass
 from sampan.wire.buildkit.protobuf import Message, data, integer, message, text
 
 INFO = "/containerd.services.content.v1.Content/Info"
@@ -22,23 +21,19 @@ class WriteAction(IntEnum):
     COMMIT = 2
 
 
-@dataclass(slots=True)
 class InfoRequest(Message):
     digest: str = text(1)
 
 
-@dataclass(slots=True)
 class BlobInfo(Message):
     digest: str = text(1)
     size: int = integer(2)
 
 
-@dataclass(slots=True)
 class ContentInfoResponse(Message):
     info: BlobInfo | None = message(1, BlobInfo)
 
 
-@dataclass(slots=True)
 class ReadContentRequest(Message):
     """`size` 0: to the end."""
 
@@ -47,13 +42,11 @@ class ReadContentRequest(Message):
     size: int = integer(3)
 
 
-@dataclass(slots=True)
 class ReadContentResponse(Message):
     offset: int = integer(1)
     data: bytes = data(2)
 
 
-@dataclass(slots=True)
 class WriteContentRequest(Message):
     action: int = integer(1)
     ref: str = text(2)
@@ -63,7 +56,6 @@ class WriteContentRequest(Message):
     data: bytes = data(6)
 
 
-@dataclass(slots=True)
 class WriteContentResponse(Message):
     action: int = integer(1)
     offset: int = integer(4)

@@ -3,7 +3,6 @@
 Field numbers are those of BuildKit's api/services/control/control.proto (v0.25).
 """
 
-from sampan.lib.dataclass import dataclass
 from sampan.wire.buildkit.common import (
     BuildkitVersion,
     Definition,
@@ -27,25 +26,21 @@ from sampan.wire.buildkit.protobuf import (
 )
 
 
-@dataclass(slots=True)
 class CacheEntry(Message):
     Type: str = text(1)
     Attrs: dict[str, str] = text_map(2)
 
 
-@dataclass(slots=True)
 class CacheOptions(Message):
     Exports: list[CacheEntry] = messages(4, CacheEntry)
     Imports: list[CacheEntry] = messages(5, CacheEntry)
 
 
-@dataclass(slots=True)
 class Exporter(Message):
     Type: str = text(1)
     Attrs: dict[str, str] = text_map(2)
 
 
-@dataclass(slots=True)
 class SolveRequest(Message):
     """Without a Frontend the client drives the build itself, through LLBBridge."""
 
@@ -65,17 +60,14 @@ class SolveRequest(Message):
     SourcePolicySession: str = text(15)  # where the client decides about sources
 
 
-@dataclass(slots=True)
 class SolveResponse(Message):
     ExporterResponse: dict[str, str] = text_map(1)
 
 
-@dataclass(slots=True)
 class StatusRequest(Message):
     Ref: str = text(1)
 
 
-@dataclass(slots=True)
 class VertexRecord(Message):
     digest: str = text(1)
     inputs: list[str] = texts(2)
@@ -86,7 +78,6 @@ class VertexRecord(Message):
     error: str = text(7)
 
 
-@dataclass(slots=True)
 class VertexStatus(Message):
     ID: str = text(1)
     vertex: str = text(2)
@@ -98,7 +89,6 @@ class VertexStatus(Message):
     completed: Timestamp | None = message(8, Timestamp)
 
 
-@dataclass(slots=True)
 class VertexLog(Message):
     """`stream` is 1 for standard output, 2 for standard error."""
 
@@ -108,7 +98,6 @@ class VertexLog(Message):
     msg: bytes = data(4)
 
 
-@dataclass(slots=True)
 class VertexWarning(Message):
     vertex: str = text(1)
     level: int = integer(2)
@@ -119,7 +108,6 @@ class VertexWarning(Message):
     ranges: list[Range] = messages(7, Range)
 
 
-@dataclass(slots=True)
 class StatusResponse(Message):
     vertexes: list[VertexRecord] = messages(1, VertexRecord)
     statuses: list[VertexStatus] = messages(2, VertexStatus)
@@ -127,17 +115,14 @@ class StatusResponse(Message):
     warnings: list[VertexWarning] = messages(4, VertexWarning)
 
 
-@dataclass(slots=True)
 class ListWorkersResponse(Message):
     record: list[WorkerRecord] = messages(1, WorkerRecord)
 
 
-@dataclass(slots=True)
 class InfoResponse(Message):
     buildkitVersion: BuildkitVersion | None = message(1, BuildkitVersion)
 
 
-@dataclass(slots=True)
 class UsageRecord(Message):
     ID: str = text(1)
     Mutable: bool = boolean(2)
@@ -152,7 +137,6 @@ class UsageRecord(Message):
     Parents: list[str] = texts(12)
 
 
-@dataclass(slots=True)
 class PruneRequest(Message):
     filter: list[str] = texts(1)
     all: bool = boolean(2)
@@ -162,11 +146,9 @@ class PruneRequest(Message):
     minFreeSpace: int = integer(6)
 
 
-@dataclass(slots=True)
 class DiskUsageRequest(Message):
     filter: list[str] = texts(1)
 
 
-@dataclass(slots=True)
 class DiskUsageResponse(Message):
     record: list[UsageRecord] = messages(1, UsageRecord)

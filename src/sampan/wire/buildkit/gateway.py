@@ -3,7 +3,6 @@
 Field numbers are those of BuildKit's frontend/gateway/pb/gateway.proto.
 """
 
-from sampan.lib.dataclass import dataclass
 from sampan.wire.buildkit.common import (
     CapabilityRecord,
     Definition,
@@ -27,23 +26,19 @@ from sampan.wire.buildkit.protobuf import (
 from sampan.wire.buildkit.session import Stat
 
 
-@dataclass(slots=True)
 class Ref(Message):
     id: str = text(1)
     definition: Definition | None = message(2, Definition)
 
 
-@dataclass(slots=True)
 class RefMap(Message):
     refs: dict[str, Ref] = message_map(1, Ref)
 
 
-@dataclass(slots=True)
 class OldRefMap(Message):
     refs: dict[str, str] = text_map(1)
 
 
-@dataclass(slots=True)
 class Result(Message):
     """One `ref`, or several by platform."""
 
@@ -54,7 +49,6 @@ class Result(Message):
     metadata: dict[str, bytes] = data_map(10)
 
 
-@dataclass(slots=True)
 class FrontendRequest(Message):
     """LLBBridge's SolveRequest."""
 
@@ -66,7 +60,6 @@ class FrontendRequest(Message):
     Evaluate: bool = boolean(14)
 
 
-@dataclass(slots=True)
 class FrontendResponse(Message):
     """LLBBridge's SolveResponse."""
 
@@ -74,18 +67,15 @@ class FrontendResponse(Message):
     result: Result | None = message(3, Result)
 
 
-@dataclass(slots=True)
 class ReturnRequest(Message):
     result: Result | None = message(1, Result)
     error: Status | None = message(2, Status)
 
 
-@dataclass(slots=True)
 class EvaluateRequest(Message):
     Ref: str = text(1)
 
 
-@dataclass(slots=True)
 class StatFileRequest(Message):
     """`Ref` is a result, or a container: then `MountIndex` counts its mounts, here and below."""
 
@@ -94,18 +84,15 @@ class StatFileRequest(Message):
     MountIndex: int = integer(3)
 
 
-@dataclass(slots=True)
 class StatFileResponse(Message):
     stat: Stat | None = message(1, Stat)
 
 
-@dataclass(slots=True)
 class FileRange(Message):
     Offset: int = integer(1)
     Length: int = integer(2)
 
 
-@dataclass(slots=True)
 class ReadFileRequest(Message):
     Ref: str = text(1)
     FilePath: str = text(2)
@@ -113,12 +100,10 @@ class ReadFileRequest(Message):
     MountIndex: int = integer(4)
 
 
-@dataclass(slots=True)
 class ReadFileResponse(Message):
     Data: bytes = data(1)
 
 
-@dataclass(slots=True)
 class ReadDirRequest(Message):
     Ref: str = text(1)
     DirPath: str = text(2)
@@ -126,17 +111,14 @@ class ReadDirRequest(Message):
     MountIndex: int = integer(4)
 
 
-@dataclass(slots=True)
 class ReadDirResponse(Message):
     entries: list[Stat] = messages(1, Stat)
 
 
-@dataclass(slots=True)
 class InputsResponse(Message):
     Definitions: dict[str, Definition] = message_map(1, Definition)
 
 
-@dataclass(slots=True)
 class ImageConfigRequest(Message):
     """ResolveImageConfigRequest."""
 
@@ -145,14 +127,12 @@ class ImageConfigRequest(Message):
     ResolveMode: str = text(3)
 
 
-@dataclass(slots=True)
 class ImageConfigResponse(Message):
     Digest: str = text(1)
     Config: bytes = data(2)
     Ref: str = text(3)
 
 
-@dataclass(slots=True)
 class PongResponse(Message):
     FrontendAPICaps: list[CapabilityRecord] = messages(1, CapabilityRecord)
     LLBCaps: list[CapabilityRecord] = messages(2, CapabilityRecord)

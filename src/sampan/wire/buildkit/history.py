@@ -5,7 +5,6 @@ Field numbers are those of BuildKit's api/services/control/control.proto.
 
 from enum import IntEnum
 
-from sampan.lib.dataclass import dataclass
 from sampan.wire.buildkit.common import Status, Timestamp
 from sampan.wire.buildkit.control import Exporter
 from sampan.wire.buildkit.protobuf import (
@@ -29,7 +28,6 @@ class HistoryEventType(IntEnum):
     DELETED = 2
 
 
-@dataclass(slots=True)
 class HistoryRequest(Message):
     """`Filter` isn't read: clients apply their filters to what comes, too."""
 
@@ -40,7 +38,6 @@ class HistoryRequest(Message):
     Limit: int = integer(5)
 
 
-@dataclass(slots=True)
 class BlobDescriptor(Message):
     media_type: str = text(1)
     digest: str = text(2)
@@ -48,12 +45,10 @@ class BlobDescriptor(Message):
     annotations: dict[str, str] = text_map(5)
 
 
-@dataclass(slots=True)
 class ResultInfo(Message):
     Attestations: list[BlobDescriptor] = messages(2, BlobDescriptor)
 
 
-@dataclass(slots=True)
 class HistoryRecord(Message):
     Ref: str = text(1)
     Frontend: str = text(2)
@@ -73,13 +68,11 @@ class HistoryRecord(Message):
     numWarnings: int = integer(19)
 
 
-@dataclass(slots=True)
 class HistoryEvent(Message):
     type: int = integer(1)
     record: HistoryRecord | None = message(2, HistoryRecord)
 
 
-@dataclass(slots=True)
 class HistoryUpdate(Message):
     Ref: str = text(1)
     Pinned: bool = boolean(2)

@@ -6,7 +6,6 @@ bytes. What a definition around them looks like is common.Definition.
 
 from enum import IntEnum
 
-from sampan.lib.dataclass import dataclass
 from sampan.wire.buildkit.common import OpInput, PlatformMessage, SourceOp
 from sampan.wire.buildkit.protobuf import (
     Message,
@@ -28,7 +27,6 @@ class MountType(IntEnum):
     TMPFS = 4
 
 
-@dataclass(slots=True)
 class ProxyEnv(Message):
     http_proxy: str = text(1)
     https_proxy: str = text(2)
@@ -37,20 +35,17 @@ class ProxyEnv(Message):
     all_proxy: str = text(5)
 
 
-@dataclass(slots=True)
 class HostAddress(Message):
     Host: str = text(1)
     IP: str = text(2)
 
 
-@dataclass(slots=True)
 class UlimitMessage(Message):
     Name: str = text(1)
     Soft: int = integer(2)
     Hard: int = integer(3)
 
 
-@dataclass(slots=True)
 class ExecMeta(Message):
     """`validExitCodes` are packed numbers (protobuf.unpack_integers)."""
 
@@ -66,18 +61,15 @@ class ExecMeta(Message):
     validExitCodes: bytes = data(12)
 
 
-@dataclass(slots=True)
 class TmpfsOptions(Message):
     size: int = integer(1)
 
 
-@dataclass(slots=True)
 class CacheMountOptions(Message):
     ID: str = text(1)
     sharing: int = integer(2)
 
 
-@dataclass(slots=True)
 class LentOptions(Message):
     """The options of a secret's or an agent's mount."""
 
@@ -88,7 +80,6 @@ class LentOptions(Message):
     optional: bool = boolean(5)
 
 
-@dataclass(slots=True)
 class ExecMount(Message):
     """`input` and `output` are -1 for none."""
 
@@ -105,14 +96,12 @@ class ExecMount(Message):
     resultID: str = text(23)  # in place of `input`, for containers of clients
 
 
-@dataclass(slots=True)
 class SecretEnv(Message):
     ID: str = text(1)
     name: str = text(2)
     optional: bool = boolean(3)
 
 
-@dataclass(slots=True)
 class ExecOp(Message):
     """`network` is 1 for the host's, 2 for none; `security` 1 is privileged."""
 
@@ -123,24 +112,20 @@ class ExecOp(Message):
     secretenv: list[SecretEnv] = messages(5, SecretEnv)
 
 
-@dataclass(slots=True)
 class NamedUser(Message):
     name: str = text(1)
 
 
-@dataclass(slots=True)
 class User(Message):
     byName: NamedUser | None = message(1, NamedUser)
     byID: int = integer(2)
 
 
-@dataclass(slots=True)
 class Owner(Message):
     user: User | None = message(1, User)
     group: User | None = message(2, User)
 
 
-@dataclass(slots=True)
 class CopyAction(Message):
     """`mode` is -1 for that of each file."""
 
@@ -162,7 +147,6 @@ class CopyAction(Message):
     required_paths: list[str] = texts(16)
 
 
-@dataclass(slots=True)
 class FileMaking(Message):
     """`timestamp` is in nanoseconds, here and elsewhere; -1 or 0: none."""
 
@@ -173,7 +157,6 @@ class FileMaking(Message):
     timestamp: int = integer(5)
 
 
-@dataclass(slots=True)
 class DirectoryMaking(Message):
     path: str = text(1)
     mode: int = integer(2)
@@ -182,14 +165,12 @@ class DirectoryMaking(Message):
     timestamp: int = integer(5)
 
 
-@dataclass(slots=True)
 class Removal(Message):
     path: str = text(1)
     allowNotFound: bool = boolean(2)
     allowWildcard: bool = boolean(3)
 
 
-@dataclass(slots=True)
 class LinkMaking(Message):
     """A link at `newpath` that leads to `oldpath`."""
 
@@ -199,7 +180,6 @@ class LinkMaking(Message):
     timestamp: int = integer(4)
 
 
-@dataclass(slots=True)
 class FileAction(Message):
     """`input` and `secondaryInput` count the operation's inputs, then its actions; -1: none."""
 
@@ -213,35 +193,29 @@ class FileAction(Message):
     symlink: LinkMaking | None = message(8, LinkMaking)
 
 
-@dataclass(slots=True)
 class FileOp(Message):
     actions: list[FileAction] = messages(2, FileAction)
 
 
-@dataclass(slots=True)
 class MergeInput(Message):
     input: int = integer(1)
 
 
-@dataclass(slots=True)
 class MergeOp(Message):
     inputs: list[MergeInput] = messages(1, MergeInput)
 
 
-@dataclass(slots=True)
 class DiffInput(Message):
     """-1 for the empty state."""
 
     input: int = integer(1)
 
 
-@dataclass(slots=True)
 class DiffOp(Message):
     lower: DiffInput | None = message(1, DiffInput)
     upper: DiffInput | None = message(2, DiffInput)
 
 
-@dataclass(slots=True)
 class PassthroughOp(Message):
     """Gives its inputs on as they are: `outputs` are their places (packed numbers)."""
 
@@ -249,7 +223,6 @@ class PassthroughOp(Message):
     outputs: bytes = data(2)
 
 
-@dataclass(slots=True)
 class LlbOp(Message):
     """One of them, or only an input: the end, which names the result."""
 

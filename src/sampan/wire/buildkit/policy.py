@@ -6,7 +6,6 @@ frontend/gateway/pb/gateway.proto.
 
 from enum import IntEnum
 
-from sampan.lib.dataclass import dataclass
 from sampan.wire.buildkit.common import PlatformMessage, SourceOp
 from sampan.wire.buildkit.protobuf import (
     Message,
@@ -28,24 +27,20 @@ class PolicyAction(IntEnum):
     CONVERT = 2
 
 
-@dataclass(slots=True)
 class ImageMeta(Message):
     Digest: str = text(1)
     Config: bytes = data(2)
 
 
-@dataclass(slots=True)
 class GitMeta(Message):
     Checksum: str = text(1)
     Ref: str = text(2)
 
 
-@dataclass(slots=True)
 class HttpMeta(Message):
     Checksum: str = text(1)
 
 
-@dataclass(slots=True)
 class SourceMeta(Message):
     """ResolveSourceMetaResponse."""
 
@@ -55,29 +50,24 @@ class SourceMeta(Message):
     HTTP: HttpMeta | None = message(4, HttpMeta)
 
 
-@dataclass(slots=True)
 class GitWish(Message):
     ReturnObject: bool = boolean(1)
 
 
-@dataclass(slots=True)
 class ImageWish(Message):
     NoConfig: bool = boolean(1)
     AttestationChain: bool = boolean(2)
     ResolveAttestations: list[str] = texts(3)
 
 
-@dataclass(slots=True)
 class ChecksumWish(Message):
     Algo: int = integer(1)
 
 
-@dataclass(slots=True)
 class HttpWish(Message):
     ChecksumRequest: ChecksumWish | None = message(1, ChecksumWish)
 
 
-@dataclass(slots=True)
 class MetaWish(Message):
     """ResolveSourceMetaRequest: what the policy has to know of the source before it decides."""
 
@@ -87,25 +77,21 @@ class MetaWish(Message):
     HTTP: HttpWish | None = message(7, HttpWish)
 
 
-@dataclass(slots=True)
 class PolicyRequest(Message):
     Platform: PlatformMessage | None = message(1, PlatformMessage)
     Source: SourceMeta | None = message(2, SourceMeta)
 
 
-@dataclass(slots=True)
 class DenyMessage(Message):
     message: str = text(1)
 
 
-@dataclass(slots=True)
 class PolicyDecision(Message):
     action: int = integer(1)
     denyMessages: list[DenyMessage] = messages(2, DenyMessage)
     update: SourceOp | None = message(3, SourceOp)
 
 
-@dataclass(slots=True)
 class PolicyReply(Message):
     """One of them."""
 

@@ -8,7 +8,6 @@
 Field numbers are those of BuildKit's frontend/gateway/pb/gateway.proto.
 """
 
-from sampan.lib.dataclass import dataclass
 from sampan.wire.buildkit.common import Empty, PlatformMessage, Status
 from sampan.wire.buildkit.llb import ExecMeta, ExecMount, HostAddress, SecretEnv
 from sampan.wire.buildkit.protobuf import (
@@ -24,7 +23,6 @@ from sampan.wire.buildkit.protobuf import (
 UNKNOWN_EXIT = 255  # of a program that couldn't be started, or whose end nobody saw
 
 
-@dataclass(slots=True)
 class NewContainerRequest(Message):
     """`Network` is 1 for the host's, 2 for none."""
 
@@ -36,12 +34,10 @@ class NewContainerRequest(Message):
     hostname: str = text(7)
 
 
-@dataclass(slots=True)
 class ReleaseContainerRequest(Message):
     ContainerID: str = text(1)
 
 
-@dataclass(slots=True)
 class InitMessage(Message):
     """`Fds` are those that the client has open: packed numbers (protobuf.unpack_integers)."""
 
@@ -53,20 +49,17 @@ class InitMessage(Message):
     secretenv: list[SecretEnv] = messages(6, SecretEnv)
 
 
-@dataclass(slots=True)
 class FdMessage(Message):
     Fd: int = integer(1)
     EOF: bool = boolean(2)
     Data: bytes = data(3)
 
 
-@dataclass(slots=True)
 class ResizeMessage(Message):
     Rows: int = integer(1)
     Cols: int = integer(2)
 
 
-@dataclass(slots=True)
 class ExitMessage(Message):
     """`Error` must be there with any other code than 0: clients look into it."""
 
@@ -74,14 +67,12 @@ class ExitMessage(Message):
     Error: Status | None = message(2, Status)
 
 
-@dataclass(slots=True)
 class SignalMessage(Message):
     """Without SIG."""
 
     Name: str = text(1)
 
 
-@dataclass(slots=True)
 class ExecMessage(Message):
     """About one program; one of the members is there."""
 

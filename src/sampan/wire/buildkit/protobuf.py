@@ -1,6 +1,5 @@
 """Protobuf's wire format for messages that are declared as tables of fields.
 
-    @dataclass(slots=True)
     class Vertex(Message):
         digest: str = text(1)
         inputs: list[str] = texts(2)
@@ -16,8 +15,10 @@ from collections.abc import Callable
 from enum import Enum, auto
 from typing import Any, TypeVar
 
+from msgspec import Struct, field
+
 from sampan.errors import InvalidArgument
-from sampan.lib.dataclass import dataclass, field, fields
+from sampan.lib.structs import NoteCollector, NotedDefault
 
 _VARINT, _FIXED64, _DELIMITED, _FIXED32 = 0, 1, 2, 5
 _DEPTH_LIMIT = 100
@@ -28,10 +29,8 @@ class BadMessage(InvalidArgument):
         super().__init__(f"invalid protobuf message: {reason}")
 
 
-class Message:
-    """Base of declared messages; subclasses are dataclasses whose fields are made below."""
-
-    __slots__ = ()
+class Message(Struct, metaclass=NoteCollector):
+    """Base of declared messages, whose fields are made below."""
 
 
 M = TypeVar("M", bound=Message)
@@ -50,8 +49,7 @@ class _Kind(Enum):
 _NUMBERS = frozenset({_Kind.INTEGER, _Kind.BOOLEAN})
 
 
-@dataclass(frozen=True, slots=True)
-class _Shape:
+class _Shape(Struct, frozen=True):
     number: int
     kind: _Kind
     of: type[Message] | None = None
@@ -61,11 +59,11 @@ class _Shape:
 
 # Any: a field's default stands where its value's type is declared.
 def _declare_scalar(shape: _Shape, default: Any) -> Any:
-    return field(default=default, metadata={"shape": shape})
+    return NotedDefault(default, shape)
 
 
 def _declare_collection(shape: _Shape, make: Callable[[], Any]) -> Any:
-    return field(default_factory=make, metadata={"shape": shape})
+    return NotedDefault(field(default_factory=make), shape)
 
 
 def text(number: int) -> Any:
@@ -130,8 +128,7 @@ def _get_table(kind: type[Message]) -> dict[int, tuple[str, _Shape]]:
     """Return the message type's field names and shapes by protobuf field number, cached."""
     table = _TABLES.get(kind)
     if table is None:
-        declared = fields(kind)  # type: ignore[arg-type] # every Message is a dataclass
-        shapes = [(one.name, one.metadata["shape"]) for one in declared]
+        shapes = kind.field_notes.items()
         table = _TABLES[kind] = {shape.number: (name, shape) for name, shape in shapes}
     return table
 

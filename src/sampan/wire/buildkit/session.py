@@ -6,7 +6,6 @@ headers belong to calls whose messages have no place for what they say.
 
 from enum import IntEnum
 
-from sampan.lib.dataclass import dataclass
 from sampan.wire.buildkit.protobuf import (
     Message,
     data,
@@ -44,7 +43,6 @@ class PacketType(IntEnum):
     ERR = 4
 
 
-@dataclass(slots=True)
 class Stat(Message):
     """`mode` is Go's os.FileMode. A regular file with `linkname` is a hard link to that path."""
 
@@ -60,7 +58,6 @@ class Stat(Message):
     xattrs: dict[str, bytes] = data_map(10)
 
 
-@dataclass(slots=True)
 class Packet(Message):
     type: int = integer(1)
     stat: Stat | None = message(2, Stat)
@@ -68,27 +65,22 @@ class Packet(Message):
     data: bytes = data(4)
 
 
-@dataclass(slots=True)
 class CredentialsRequest(Message):
     Host: str = text(1)
 
 
-@dataclass(slots=True)
 class CredentialsReply(Message):
     Username: str = text(1)
     Secret: str = text(2)
 
 
-@dataclass(slots=True)
 class SecretRequest(Message):
     ID: str = text(1)
 
 
-@dataclass(slots=True)
 class SecretReply(Message):
     data: bytes = data(1)
 
 
-@dataclass(slots=True)
 class CheckAgentRequest(Message):
     ID: str = text(1)

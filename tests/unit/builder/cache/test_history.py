@@ -1,12 +1,12 @@
 """Steps that are found by the history of an image, whoever built it."""
 
 import pytest
+from msgspec.structs import replace
 
 from sampan.builder.cache.history import ImageHistory, find_next
 from sampan.builder.cache.imports import CacheWithImports
 from sampan.builder.cache.keys import StepPlace, make_cache_key
 from sampan.builder.exporters import StepRecord
-from sampan.lib.dataclass import replace
 from sampan.oci.digest import sha256_of
 from sampan.oci.image_config import History, ImageRunConfig, ImageSpec, RootFS
 from sampan.oci.platform import host_platform

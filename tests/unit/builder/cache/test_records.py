@@ -1,13 +1,13 @@
 """The build cache: what is remembered of steps, and when it may go."""
 
 import pytest
+from msgspec.structs import replace
 
 from sampan.builder.cache.keys import StepPlace, make_cache_key
 from sampan.builder.cache.records import BuildCache, CacheFrom, SolvedStep
 from sampan.builder.progress import Changed, Reason
 from sampan.builder.results import ImageState
 from sampan.lib.concurrency.workers import Workers
-from sampan.lib.dataclass import replace
 from sampan.oci import image_config
 from sampan.oci.descriptor import Descriptor
 from sampan.oci.digest import sha256_of

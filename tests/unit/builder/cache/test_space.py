@@ -2,11 +2,12 @@
 
 from contextlib import nullcontext
 
+from msgspec.structs import replace
+
 from sampan.builder.cache.keys import StepPlace, make_cache_key
 from sampan.builder.cache.records import SolvedStep
 from sampan.builder.cache.space import CacheSpace, get_cache_space
 from sampan.builder.progress import Changed, Reason
-from sampan.lib.dataclass import replace
 
 STEP = StepPlace(text="RUN x", stage="0", index=1)
 KEY = replace(make_cache_key("exec", "sha256:base", argv=["x"]), apart="apart")

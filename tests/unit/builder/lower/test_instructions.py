@@ -3,6 +3,7 @@
 from types import SimpleNamespace
 
 import pytest
+from msgspec.structs import fields
 
 from sampan.builder.dockerfile.stages import parse_dockerfile, parse_trigger
 from sampan.builder.entitlements import NotEntitled
@@ -12,7 +13,6 @@ from sampan.builder.lower.scope import GlobalScope, StageScope, list_platform_ar
 from sampan.builder.lower.stage import Lowering
 from sampan.builder.ops.tools import StepTools
 from sampan.errors import InvalidArgument, Unsupported
-from sampan.lib.dataclass import fields
 from sampan.oci.image_config import ImageRunConfig, ImageSpec
 from sampan.oci.platform import parse_platform
 

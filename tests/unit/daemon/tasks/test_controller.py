@@ -8,13 +8,13 @@ from types import SimpleNamespace
 from unittest.mock import AsyncMock, Mock
 
 import pytest
+from msgspec.structs import replace
 
 from sampan.daemon.tasks import controller as task_controller
 from sampan.daemon.tasks.controller import ContainerController, NotYet, get_task_id
 from sampan.daemon.tasks.file_renewal import list_stale
 from sampan.daemon.tasks.payloads import Payload, PayloadFiles
 from sampan.lib.concurrency.workers import Workers
-from sampan.lib.dataclass import replace
 from sampan.swarm.agent.dependencies import Dependencies
 from sampan.swarm.model import Task, TaskAttachment
 from sampan.wire.services import TaskSpec

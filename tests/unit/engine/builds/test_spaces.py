@@ -4,12 +4,12 @@ import asyncio
 import json
 
 import pytest
+from msgspec.structs import fields
 
 from sampan.engine.builds.builds import Builds
 from sampan.engine.builds.request import parse_build_query
 from sampan.errors import InvalidArgument
 from sampan.lib.concurrency.workers import Workers
-from sampan.lib.dataclass import fields
 from tarballs import member, packed
 
 

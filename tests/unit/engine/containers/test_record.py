@@ -1,6 +1,7 @@
+from msgspec.structs import replace
+
 from sampan.engine.containers import record
 from sampan.engine.containers.record import Health, NetworkMembership, RunState
-from sampan.lib.dataclass import replace
 from sampan.network.model import PublishedPort, SandboxEndpoint
 from sampan.wire.containers import EndpointSettings, HostSettings, PortBinding
 from unit.engine.containers.samples import container

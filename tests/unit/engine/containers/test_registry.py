@@ -4,12 +4,12 @@ from statistics import mode
 from unittest.mock import Mock
 
 import pytest
+from msgspec.structs import replace
 
 from sampan.engine.containers import record
 from sampan.engine.containers.record import MountPoint
 from sampan.engine.containers.registry import AmbiguousId, Busy, ContainerNameTaken, NoSuchContainer
 from sampan.lib.concurrency.workers import Workers
-from sampan.lib.dataclass import replace
 from sampan.store.metadata import Documents
 from unit.engine.containers.samples import container
 

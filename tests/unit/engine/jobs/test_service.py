@@ -15,10 +15,10 @@ from sampan.engine.jobs.service import JobService
 from sampan.engine.jobs.spec import hash_spec
 from sampan.errors import AlreadyExists, Conflict, Internal, InvalidArgument, NotFound
 from sampan.lib.concurrency.clock import NANOS
+from sampan.lib.cron import parse_schedule
 from sampan.rpc import jobs
 from sampan.rpc.jobs import JobChoice, JobSchedule, JobSpec, JobTrigger, RunChoice
 from sampan.store.metadata import Documents
-from sampan.swarm.schedules import parse_schedule
 
 pytestmark = pytest.mark.anyio
 

@@ -1,6 +1,6 @@
 import pytest
+from msgspec.structs import replace
 
-from sampan.lib.dataclass import replace
 from sampan.network.model import SandboxEndpoint
 from sampan.network.names.table import NameTable, View
 

@@ -1,8 +1,8 @@
 import re
 
 import pytest
+from msgspec.structs import replace
 
-from sampan.lib.dataclass import replace
 from sampan.network.ports.ruleset import (
     IPV4,
     IPV6,

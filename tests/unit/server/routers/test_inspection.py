@@ -1,8 +1,9 @@
 import json
 
+from msgspec.structs import replace
+
 from sampan.engine.containers.record import RunState
 from sampan.engine.containers.views.rows import ContainerRow
-from sampan.lib.dataclass import replace
 from sampan.server.routers.inspection import RowCache
 from sampan.wire import codec
 from sampan.wire.container_views import adapt_summary

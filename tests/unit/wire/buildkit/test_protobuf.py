@@ -2,7 +2,6 @@
 
 import pytest
 
-from sampan.lib.dataclass import dataclass
 from sampan.wire.buildkit import control
 from sampan.wire.buildkit.common import Definition, Timestamp, timestamp
 from sampan.wire.buildkit.control import CacheOptions, Exporter, SolveRequest, StatusResponse
@@ -10,7 +9,6 @@ from sampan.wire.buildkit.protobuf import BadMessage, Message, boolean, decode, 
 from sampan.wire.buildkit.session import Packet, PacketType, Stat
 
 
-@dataclass(slots=True)
 class Numbers(Message):
     value: int = integer(1)
     flag: bool = boolean(2)

@@ -9,6 +9,8 @@ import io
 import sys
 import tarfile
 
+from msgspec.structs import asdict
+
 from sampan.cli.building.local_refs import recall
 from sampan.cli.command import Command, Exit
 from sampan.cli.commands.buildhistory.attachments import list_attachments, read_blob
@@ -17,7 +19,6 @@ from sampan.cli.commands.buildx.common import COMMON, check_builder
 from sampan.cli.context import Context
 from sampan.cli.flags import Flag, Flags
 from sampan.cli.hints import Document
-from sampan.lib.dataclass import fields
 from sampan.lib.jsontext import encode, encode_indented
 from sampan.oci.digest import sha256_of
 from sampan.oci.mediatypes import OCI_INDEX, OCI_MANIFEST
@@ -120,15 +121,14 @@ def _describe(context: Context, record: HistoryRecord) -> Document:
 def _list_members(message: Message) -> Document:
     """Return a message's non-empty fields, by their names in the protocol."""
     found: Document = {}
-    for field in fields(message):  # type: ignore[arg-type]  # each message is one
-        value = getattr(message, field.name)
+    for name, value in asdict(message).items():
         if isinstance(value, Message):
-            found[field.name] = _list_members(value)
+            found[name] = _list_members(value)
         elif isinstance(value, list):
             value = [_list_members(one) if isinstance(one, Message) else one for one in value]
-            found[field.name] = value
+            found[name] = value
         else:
-            found[field.name] = value
+            found[name] = value
     return {name: value for name, value in found.items() if value}
 
 

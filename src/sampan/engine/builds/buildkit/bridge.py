@@ -6,6 +6,9 @@ That runs in a container and calls back (methods.py), within its client's rights
 
 from collections.abc import Callable, Mapping, Sequence
 
+from msgspec import field
+from msgspec.structs import replace
+
 from sampan.builder.cache.space import SPACE_ARGUMENT, get_cache_space
 from sampan.builder.entitlements import ALLOWED, NETWORK_HOST, check_grants, check_step
 from sampan.builder.results import ImageState
@@ -38,15 +41,14 @@ from sampan.engine.builds.buildkit.session.uploads import PostedUploads, Session
 from sampan.engine.builds.buildkit.worker import WorkerFacts
 from sampan.engine.builds.caches import CacheOption
 from sampan.errors import NotFound, SampanError
-from sampan.lib.dataclass import dataclass, field, replace
 from sampan.lib.go import gotime
+from sampan.lib.structs import Collaborator
 from sampan.rpc.connection import Handler
 from sampan.wire.buildkit.common import Definition
 from sampan.wire.buildkit.control import CacheEntry, SolveRequest
 
 
-@dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class Bridge:
+class Bridge(Collaborator, kw_only=True):
     """`make_methods` is that of methods.py; `allowed` are the grantable entitlements."""
 
     jobs: BuildJobs

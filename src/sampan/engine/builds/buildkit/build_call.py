@@ -2,13 +2,14 @@
 
 from collections.abc import Callable, Mapping
 
+from msgspec import Struct, field
+
 from sampan.builder.cache.records import SolvedStep
 from sampan.builder.results import ImageState
 from sampan.engine.builds.buildkit.export.attestations import BuildFacts
 from sampan.engine.builds.buildkit.session.uploads import SessionUploads
 from sampan.engine.builds.buildkit.vertices import Vertices
 from sampan.engine.builds.caches import CacheOption
-from sampan.lib.dataclass import dataclass, field
 from sampan.oci.platform import Platform
 from sampan.store.images import Image
 from sampan.store.snapshots import SnapshotKey
@@ -16,8 +17,7 @@ from sampan.wire.buildkit.common import Definition
 from sampan.wire.containers import HostSettings
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class BuildCall:
+class BuildCall(Struct, frozen=True, kw_only=True):
     """The parts of a build that a frontend needs. `name` is the result's future name, if known;
     `imports` and `exports` are build caches.
     """
@@ -36,16 +36,14 @@ class BuildCall:
     space: str = ""  # see builder/cache/space.py
 
 
-@dataclass(frozen=True, slots=True)
-class OtherFrontend:
+class OtherFrontend(Struct, frozen=True):
     """The image that a Dockerfile's first lines name, and the rest of that line."""
 
     name: str
     command: str
 
 
-@dataclass(frozen=True, slots=True)
-class FrontendResult:
+class FrontendResult(Struct, frozen=True):
     """An image (or none), or an answer about the Dockerfile. `answers` are for the client."""
 
     state: ImageState = field(default_factory=ImageState)
@@ -61,8 +59,7 @@ class FrontendResult:
     is_llb: bool = False  # the client gives the image's configuration when it returns this
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class BuildResult:
+class BuildResult(Struct, frozen=True, kw_only=True):
     """An image for each platform, for exporters. `by_platform`: the client asked for a list of
     platforms, even if of one.
     """

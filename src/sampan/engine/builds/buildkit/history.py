@@ -16,10 +16,12 @@ from collections.abc import AsyncIterator, Iterable, Sequence
 from contextlib import suppress
 from pathlib import Path
 
+from msgspec import Struct
+from msgspec.structs import replace
+
 from sampan.errors import NotFound
 from sampan.lib.atomicfile import write_atomic
 from sampan.lib.concurrency.workers import Workers
-from sampan.lib.dataclass import dataclass, field, replace
 from sampan.lib.go import gotime
 from sampan.lib.web.url_secrets import hide_credentials
 from sampan.oci.digest import sha256_of
@@ -50,14 +52,13 @@ class NoRecord(NotFound):
         super().__init__(f"build record {reference} not found")
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class EndedBuild:
+class EndedBuild(Struct, frozen=True, kw_only=True):
     """A finished build. `attestations` are (media type, annotations, bytes)."""
 
     record: HistoryRecord
     updates: Sequence[StatusResponse]
     error: Status | None = None
-    attestations: Sequence[tuple[str, dict[str, str], bytes]] = field(default=())
+    attestations: Sequence[tuple[str, dict[str, str], bytes]] = ()
 
 
 class BuildHistory:

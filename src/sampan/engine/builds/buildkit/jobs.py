@@ -9,6 +9,8 @@ from contextlib import AsyncExitStack, asynccontextmanager
 from functools import partial
 from pathlib import Path
 
+from msgspec import Struct
+
 from sampan.builder.build import Builder
 from sampan.builder.build_spec import BuildSpec
 from sampan.builder.cache.imports import ImportedCache
@@ -35,13 +37,12 @@ from sampan.engine.builds.caches import INLINE, LOCAL, CacheOption
 from sampan.engine.builds.remote import UrlDownloader
 from sampan.errors import SampanError
 from sampan.lib.concurrency.cleanup import run_shielded
-from sampan.lib.dataclass import dataclass
+from sampan.lib.structs import Collaborator
 from sampan.store.images import Image
 from sampan.wire.containers import HostSettings
 
 
-@dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class BuildJob:
+class BuildJob(Collaborator, kw_only=True):
     """The means of one job. Whatever is put on `stack` is released when the job ends."""
 
     builds: Builds
@@ -120,8 +121,7 @@ class BuildJob:
         return answers
 
 
-@dataclass(frozen=True, slots=True)
-class BuildJobs:
+class BuildJobs(Struct, frozen=True):
     builds: Builds
     sessions: ClientSessions
 

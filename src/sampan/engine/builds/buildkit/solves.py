@@ -30,7 +30,7 @@ from sampan.engine.builds.caches import check_targets
 from sampan.errors import NotFound, SampanError, Unsupported
 from sampan.lib.concurrency.cleanup import run_shielded
 from sampan.lib.concurrency.workers import finish
-from sampan.lib.dataclass import dataclass
+from sampan.lib.structs import Collaborator
 from sampan.rpc.calls import make_status
 from sampan.store.attestations import PREDICATE, STATEMENT
 from sampan.wire.buildkit.common import Code, Status
@@ -38,8 +38,7 @@ from sampan.wire.buildkit.control import SolveRequest, StatusResponse
 from sampan.wire.buildkit.history import HistoryRecord
 
 
-@dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class Solves:
+class Solves(Collaborator, kw_only=True):
     bridge: Bridge
     exporter: ResultExporter
     history: BuildHistory

@@ -10,8 +10,9 @@ from collections import deque
 from collections.abc import AsyncIterator
 from functools import partial
 
+from msgspec import Struct, field
+
 from sampan.engine.builds.backpressure import ReaderPace
-from sampan.lib.dataclass import dataclass, field
 from sampan.wire.buildkit.control import StatusResponse
 
 KEPT_BYTES = 4 << 20
@@ -20,8 +21,7 @@ BEHIND_BYTES = 1 << 20  # unread output at which whoever writes must wait
 _UPDATE_BYTES = 256  # what an update counts beside its output
 
 
-@dataclass(slots=True, eq=False)
-class _Reader:
+class _Reader(Struct, eq=False):
     """A watcher's position: `update` counts from the log's start, `offset` is in bytes."""
 
     update: int

@@ -2,7 +2,8 @@
 
 from collections.abc import Callable
 
-from sampan.lib.dataclass import dataclass
+from msgspec import Struct
+
 from sampan.oci.platform import host_platform
 from sampan.wire.buildkit.common import BuildkitVersion, PlatformMessage, WorkerRecord
 from sampan.wire.versions import BUILDKIT_VERSION
@@ -68,8 +69,7 @@ def make_version() -> BuildkitVersion:
     return BuildkitVersion(package="sampan", version=BUILDKIT_VERSION)
 
 
-@dataclass(frozen=True, slots=True)
-class WorkerFacts:
+class WorkerFacts(Struct, frozen=True):
     """`host_gateways` returns the addresses at which containers reach this machine."""
 
     host_gateways: Callable[[], tuple[str, ...]]

@@ -10,12 +10,12 @@ from itertools import chain
 from pathlib import Path
 
 import msgspec
+from msgspec import Struct
 
 from sampan.builder.files.directory import DirectoryTree
 from sampan.builder.files.trees import resolve, walk
 from sampan.lib.concurrency.reader_process import run_reader, serve_reader
 from sampan.lib.concurrency.workers import Workers
-from sampan.lib.dataclass import dataclass
 from sampan.lib.tar.reader import TarEntry, TarKind
 from sampan.oci.packages.files import LIMIT_BYTES, find_reader, read_release
 from sampan.oci.packages.gobinary import ELF, read_go
@@ -24,8 +24,7 @@ from sampan.oci.packages.package import Package
 _EXECUTABLE = 0o111
 
 
-@dataclass(frozen=True, slots=True)
-class ScannedPackages:
+class ScannedPackages(Struct, frozen=True):
     """`distribution` and `release` are ID and VERSION_ID in os-release, `title` is for people."""
 
     distribution: str

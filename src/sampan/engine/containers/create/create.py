@@ -13,6 +13,9 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
+from msgspec import Struct
+from msgspec.structs import replace
+
 from sampan.engine.containers.create import resolve, validate, workdir
 from sampan.engine.containers.create.host_binds import HostBinds
 from sampan.engine.containers.create.image_mounts import IMAGE, ImageMounts
@@ -32,7 +35,6 @@ from sampan.engine.containers.verb import ContainerVerb
 from sampan.engine.volumes import Volumes
 from sampan.errors import InvalidArgument, SystemFailed
 from sampan.lib.concurrency.cleanup import run_shielded
-from sampan.lib.dataclass import dataclass, replace
 from sampan.lib.go import gotime
 from sampan.lib.ids import ContainerId, random_id, short
 from sampan.lib.labels import UPDATE
@@ -51,14 +53,12 @@ from sampan.store.images import Image, ImageStore
 from sampan.wire.containers import CreateRequest, HostSettings
 
 
-@dataclass(frozen=True, slots=True)
-class CreatedContainer:
+class CreatedContainer(Struct, frozen=True):
     id: ContainerId
     warnings: Sequence[str]
 
 
-@dataclass(frozen=True, slots=True)
-class PlannedContainer:
+class PlannedContainer(Struct, frozen=True):
     """A checked container that can be made; if it has no name it gets one then."""
 
     container: Container
@@ -70,8 +70,7 @@ class PlannedContainer:
 FoundImages = dict[tuple[str, str | None], tuple[Image | None, Sequence[str]]]
 
 
-@dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class Creator(ContainerVerb):
+class Creator(ContainerVerb, kw_only=True):
     images: ImageStore
     rootfs: RootFilesystems
     image_mounts: ImageMounts

@@ -10,10 +10,12 @@ keep the files of removed containers.
 
 from pathlib import Path
 
+from msgspec import Struct
+from msgspec.structs import replace
+
 from sampan.engine.containers.create.mounts import NoBindSource
 from sampan.engine.containers.record import MountPoint
 from sampan.errors import InvalidArgument
-from sampan.lib.dataclass import dataclass, replace
 from sampan.linux.mountinfo import find_mount
 
 DOCKER_SOCKETS = frozenset({"/var/run/docker.sock", "/run/docker.sock"})
@@ -31,8 +33,7 @@ class NotPassedOn(InvalidArgument):
         )
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class HostBinds:
+class HostBinds(Struct, frozen=True, kw_only=True):
     """Settles the sources of binds. `socket` is this engine's; None if it has only TCP."""
 
     data_root: Path

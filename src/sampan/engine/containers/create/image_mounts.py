@@ -12,10 +12,11 @@ image, removal is refused or needs force while the image is mounted.
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 
+from msgspec.structs import replace
+
 from sampan.engine.containers.record import Container, MountPoint
 from sampan.engine.containers.spec.user_namespace import NO_REMAPPING, Remapping
 from sampan.engine.containers.verb import ContainerVerb
-from sampan.lib.dataclass import dataclass, replace
 from sampan.lib.ids import ContainerId
 from sampan.linux.mounts import mount_all, unmount_below
 from sampan.store.images import ImageStore
@@ -25,8 +26,7 @@ from sampan.store.snapshots import Snapshotter
 IMAGE = "image"
 
 
-@dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class ImageMounts(ContainerVerb):
+class ImageMounts(ContainerVerb, kw_only=True):
     """Mounts the images that a container's mounts name, for the time of a run."""
 
     images: ImageStore

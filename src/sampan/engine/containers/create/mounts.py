@@ -13,9 +13,11 @@ import os
 from collections.abc import Callable, Iterable, Mapping
 from posixpath import normpath
 
+from msgspec import Struct, field
+from msgspec.structs import replace
+
 from sampan.engine.containers.record import MountPoint
 from sampan.errors import InvalidArgument
-from sampan.lib.dataclass import dataclass, field, replace
 from sampan.wire.containers import (
     ContainerConfig,
     HostSettings,
@@ -52,8 +54,7 @@ class NoBindSource(InvalidMount):
         )
 
 
-@dataclass(frozen=True, slots=True)
-class MountPlan:
+class MountPlan(Struct, frozen=True):
     """A mount, and how to make its volume if that doesn't exist."""
 
     point: MountPoint

@@ -14,13 +14,13 @@ not open it to the default bridge as well.
 from collections.abc import Mapping
 
 import msgspec
+from msgspec.structs import replace
 
 from sampan.engine.containers.create.links import parse_link
 from sampan.engine.containers.create.names import check_length
 from sampan.engine.containers.create.validate import parse_container_mode
 from sampan.engine.containers.record import NetworkMembership
 from sampan.errors import InvalidArgument, NotFound
-from sampan.lib.dataclass import replace
 from sampan.network.bridge.interface_settings import is_ipv6_disabled
 from sampan.network.model import BRIDGE, HOST, NONE, EndpointRequest, LocalNetwork
 from sampan.network.service import NodeNetworking

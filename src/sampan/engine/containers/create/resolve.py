@@ -10,9 +10,9 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 import msgspec
+from msgspec import Struct
 
 from sampan.errors import InvalidArgument
-from sampan.lib.dataclass import dataclass
 from sampan.oci.digest import Digest
 from sampan.oci.image_config import HealthSpec, ImageRunConfig
 from sampan.wire.containers import (
@@ -35,8 +35,7 @@ def tidy_path(text: str) -> str:
     return tidy[1:] if tidy.startswith("//") else tidy
 
 
-@dataclass(frozen=True, slots=True)
-class Defaults:
+class Defaults(Struct, frozen=True):
     """The defaults of containers, from the daemon's configuration and the host."""
 
     runtime: str = "crun"

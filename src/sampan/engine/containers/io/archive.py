@@ -17,7 +17,6 @@ from sampan.engine.containers.spec.user_namespace import NO_REMAPPING, Remapping
 from sampan.engine.containers.verb import ContainerVerb
 from sampan.errors import Denied, InvalidArgument, NotFound, SampanError
 from sampan.lib.concurrency.thread_streams import ThreadOutlet, stream_from_thread, stream_to_thread
-from sampan.lib.dataclass import dataclass
 from sampan.lib.go import gotime
 from sampan.linux.beneath import open_beneath, resolve_beneath
 from sampan.runtime.spec.users import resolve_user
@@ -42,8 +41,7 @@ class NoFolder(SampanError):
         super().__init__(f"lstat {path}: not a directory")
 
 
-@dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class Archives(ContainerVerb):
+class Archives(ContainerVerb, kw_only=True):
     views: RootViews
     remapping: Remapping = NO_REMAPPING
 

@@ -4,6 +4,8 @@ import asyncio
 from contextlib import suppress
 from functools import partial
 
+from msgspec import Struct
+
 from sampan.engine.containers.io.attach_hub import AttachHub
 from sampan.engine.containers.io.logs import LogReading, LogSelection
 from sampan.engine.containers.io.session import (
@@ -18,12 +20,10 @@ from sampan.engine.containers.record import Container
 from sampan.engine.containers.run.starts import StillStarting
 from sampan.engine.containers.verb import ContainerVerb
 from sampan.errors import Conflict
-from sampan.lib.dataclass import dataclass
 from sampan.lib.ids import ContainerId
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class AttachOptions:
+class AttachOptions(Struct, frozen=True, kw_only=True):
     """`stream` follows the live output, `logs` sends what is stored first."""
 
     stdin: bool = False
@@ -34,8 +34,7 @@ class AttachOptions:
     detach_keys: str = ""
 
 
-@dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class ContainerAttacher(ContainerVerb):
+class ContainerAttacher(ContainerVerb, kw_only=True):
     hub: AttachHub
     logs: LogReading
 

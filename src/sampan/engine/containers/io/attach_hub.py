@@ -10,14 +10,14 @@ import asyncio
 from collections.abc import Callable
 from functools import partial
 
-from sampan.lib.dataclass import dataclass, field
+from msgspec import Struct, field
+
 from sampan.lib.ids import ContainerId
 from sampan.runtime.streams import TaskStream
 from sampan.runtime.task import ContainerTask
 
 
-@dataclass(slots=True, eq=False)
-class PendingAttach:
+class PendingAttach(Struct, eq=False):
     """One client that waits for a container's start."""
 
     streams: dict[str, bool]  # stdin, stdout, stderr

@@ -8,13 +8,14 @@ from collections.abc import AsyncIterator, Iterator, Sequence
 from contextlib import AsyncExitStack, contextmanager, suppress
 from typing import Protocol
 
+from msgspec import Struct
+
 from sampan.engine.containers.record import Container
 from sampan.engine.containers.run.rootfs import RootFilesystems
 from sampan.engine.containers.spec.user_namespace import NO_REMAPPING, Remapping
 from sampan.engine.containers.verb import ContainerVerb
 from sampan.errors import Conflict, SampanError, Unavailable
 from sampan.lib.concurrency.thread_streams import ThreadOutlet, stream_from_thread
-from sampan.lib.dataclass import dataclass
 from sampan.oci.digest import Digest
 from sampan.runtime.placeholders import find_placeholders
 from sampan.store.trees.diff import list_changes, write_tree
@@ -22,8 +23,7 @@ from sampan.wire.archive import FilesystemChange
 from sampan.wire.containers import ContainerConfig
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class CommitRequest:
+class CommitRequest(Struct, frozen=True, kw_only=True):
     """`list_changes` are Dockerfile instructions; `config` is completed by the container's."""
 
     container: str
@@ -42,8 +42,7 @@ class ImageFromContainer(Protocol):
     async def commit(self, container: Container, request: CommitRequest) -> Digest: ...
 
 
-@dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class Changes(ContainerVerb):
+class Changes(ContainerVerb, kw_only=True):
     rootfs: RootFilesystems
     images: ImageFromContainer
     remapping: Remapping = NO_REMAPPING

@@ -11,6 +11,8 @@ from base64 import b64encode
 from collections.abc import Callable
 from contextlib import suppress
 
+from msgspec import Struct, field
+
 from sampan.engine.containers.io import session as sessions
 from sampan.engine.containers.io.exec_process import find_user, make_process
 from sampan.engine.containers.io.session import ProcessSession, Ready, parse_detach_keys
@@ -18,7 +20,6 @@ from sampan.engine.containers.live import NotRunning
 from sampan.engine.containers.record import Container
 from sampan.engine.containers.verb import ContainerVerb
 from sampan.errors import Conflict, Internal, InvalidArgument, NotFound, SampanError
-from sampan.lib.dataclass import dataclass, field
 from sampan.lib.ids import ContainerId, ExecId, random_id
 from sampan.lib.spans import span
 from sampan.runtime.exec_task import ExecTask
@@ -46,8 +47,7 @@ class ProbeTimedOut(TimeoutError):
         self.output = output
 
 
-@dataclass(slots=True)
-class _Exec:
+class _Exec(Struct):
     """The state of one exec, owned by `Execs`."""
 
     id: ExecId
@@ -72,10 +72,9 @@ class _Exec:
         return " ".join(self.config.Cmd or [])
 
 
-@dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class Execs(ContainerVerb):
+class Execs(ContainerVerb, kw_only=True):
     facts: HostLimits
-    _execs: dict[str, _Exec] = field(default_factory=dict, init=False)
+    _execs: dict[str, _Exec] = field(default_factory=dict)
 
     # --- create -----------------------------------------------------------------------------------
 

@@ -12,10 +12,11 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import quote_plus
 
+from msgspec import Struct
+
 from sampan.engine.containers.record import Container
 from sampan.engine.containers.verb import ContainerVerb
 from sampan.errors import InvalidArgument, Unsupported
-from sampan.lib.dataclass import dataclass
 from sampan.logs import reader
 from sampan.logs.journal import JournalReader
 from sampan.logs.jsonfile import JsonLogRecord
@@ -25,8 +26,7 @@ _CHUNK_BYTES = 80 << 10  # at least; a stalled client keeps two of them alive
 STREAMS = {"stdout": Stream.STDOUT, "stderr": Stream.STDERR}
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class LogSelection:
+class LogSelection(Struct, frozen=True, kw_only=True):
     """`tail` None means all; times in nanoseconds, 0 for no bound."""
 
     stdout: bool = True
@@ -39,8 +39,7 @@ class LogSelection:
     until_ns: int = 0
 
 
-@dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class LogReading(ContainerVerb):
+class LogReading(ContainerVerb, kw_only=True):
     journal: JournalReader
 
     def open(self, text: str, options: LogSelection) -> tuple[bool, AsyncIterator[bytes]]:

@@ -17,6 +17,8 @@ from contextlib import ExitStack, asynccontextmanager
 from functools import partial
 from pathlib import Path
 
+from msgspec.structs import replace
+
 from sampan.engine.containers.record import Container, MountPoint
 from sampan.engine.containers.run.rootfs import RootFilesystems
 from sampan.engine.containers.spec.etc_files import find_etc_paths
@@ -24,15 +26,13 @@ from sampan.engine.containers.spec.shifted_volumes import ShiftedVolumes
 from sampan.engine.containers.spec.user_namespace import NO_REMAPPING, Remapping
 from sampan.engine.containers.verb import ContainerVerb
 from sampan.errors import NotFound
-from sampan.lib.dataclass import dataclass, replace
 from sampan.linux.beneath import bind_beneath, open_beneath
 from sampan.linux.file_owner import act_as
 from sampan.linux.mounts import bind, unmount
 from sampan.runtime.placeholders import create_placeholders
 
 
-@dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class RootViews(ContainerVerb):
+class RootViews(ContainerVerb, kw_only=True):
     rootfs: RootFilesystems
     remapping: Remapping = NO_REMAPPING
     volumes: ShiftedVolumes | None = None

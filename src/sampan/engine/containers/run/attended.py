@@ -6,18 +6,19 @@ The order is that of `docker run`, whose client asks for each step; the same hap
 events. A client that goes away before the start leaves a container that hasn't been started.
 """
 
+from msgspec import Struct
+
 from sampan.engine.containers.create.create import CreatedContainer, Creator
 from sampan.engine.containers.io.attach import AttachOptions, ContainerAttacher
 from sampan.engine.containers.io.session import ProcessSession
 from sampan.engine.containers.live import WaitOutcome
 from sampan.engine.containers.run.start import ContainerStarter
 from sampan.engine.containers.run.wait import NEXT_EXIT, REMOVED, Ticket, Waiter
-from sampan.lib.dataclass import dataclass
+from sampan.lib.structs import Collaborator
 from sampan.wire.containers import CreateRequest
 
 
-@dataclass(frozen=True, slots=True)
-class AttachedRun:
+class AttachedRun(Struct, frozen=True):
     """A created container with its attached client; `session` is None without streams."""
 
     created: CreatedContainer
@@ -45,8 +46,7 @@ class AttachedRun:
             await self.session.aclose()
 
 
-@dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class Attendance:
+class Attendance(Collaborator, kw_only=True):
     creator: Creator
     attacher: ContainerAttacher
     waiter: Waiter

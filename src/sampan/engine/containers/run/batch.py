@@ -13,6 +13,9 @@ import asyncio
 from collections.abc import AsyncIterator, Sequence
 from contextlib import suppress
 
+from msgspec import Struct
+from msgspec.structs import replace
+
 from sampan.engine.containers.create.create import (
     CreatedContainer,
     Creator,
@@ -23,16 +26,15 @@ from sampan.engine.containers.registry import ContainerNameTaken, ContainerRegis
 from sampan.engine.containers.run.start import ContainerStarter
 from sampan.errors import InvalidArgument, NotModified
 from sampan.lib.concurrency.tasks import TaskGroup
-from sampan.lib.dataclass import dataclass, replace
 from sampan.lib.ids import ContainerId
+from sampan.lib.structs import Collaborator
 from sampan.wire.containers import CreateRequest
 
 MADE_TOGETHER = 16  # at most; the first ones are fewer, so that starts begin early
 STARTED_AT_ONCE = 64  # the network lets them through one by one in any case
 
 
-@dataclass(frozen=True, slots=True)
-class RequestedContainer:
+class RequestedContainer(Struct, frozen=True):
     """One container of a request; `after` names the others that must be started before it."""
 
     name: str
@@ -42,8 +44,7 @@ class RequestedContainer:
     warnings: Sequence[str] = ()
 
 
-@dataclass(frozen=True, slots=True)
-class BringUpEvent:
+class BringUpEvent(Struct, frozen=True):
     """An event of the container `name`: it was made (`created`), failed, or else was started."""
 
     name: str
@@ -51,8 +52,7 @@ class BringUpEvent:
     failure: Exception | None = None
 
 
-@dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class BatchStarter:
+class BatchStarter(Collaborator, kw_only=True):
     registry: ContainerRegistry
     creator: Creator
     starter: ContainerStarter

@@ -8,6 +8,8 @@ way round: the record counts. What a killed daemon did by half its successor und
 
 import logging
 
+from msgspec.structs import replace
+
 from sampan.engine.containers import record
 from sampan.engine.containers.create.network_plan import find_network, make_endpoint_request
 from sampan.engine.containers.create.validate import parse_container_mode
@@ -17,7 +19,6 @@ from sampan.engine.containers.run.networking import Networking
 from sampan.engine.containers.spec.etc_files import EtcFiles
 from sampan.engine.containers.verb import ContainerVerb
 from sampan.errors import Denied, InvalidArgument, NotFound, SampanError
-from sampan.lib.dataclass import dataclass, replace
 from sampan.lib.log import fields
 from sampan.network.model import (
     HOST,
@@ -44,8 +45,7 @@ class ContainerNotConnected(SampanError):
         super().__init__(f"container {container.id} is not connected to {where} {network}")
 
 
-@dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class Connections(ContainerVerb):
+class Connections(ContainerVerb, kw_only=True):
     service: NodeNetworking
     networking: Networking
     files: EtcFiles

@@ -9,6 +9,8 @@ and its snapshot to that.
 from contextlib import suppress
 from functools import partial
 
+from msgspec.structs import replace
+
 from sampan.engine.containers import record
 from sampan.engine.containers.io.attach_hub import AttachHub
 from sampan.engine.containers.live import WaitOutcome
@@ -20,12 +22,10 @@ from sampan.engine.trash.rules import CONTAINER, TrashEntry, removing_for
 from sampan.engine.trash.store import Trash, plan_entry
 from sampan.engine.volumes import VolumeInUse, Volumes
 from sampan.errors import NotFound
-from sampan.lib.dataclass import dataclass, replace
 from sampan.lib.ids import ContainerId
 
 
-@dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class Eraser(ContainerVerb):
+class Eraser(ContainerVerb, kw_only=True):
     hub: AttachHub
     rootfs: RootFilesystems
     volumes: Volumes

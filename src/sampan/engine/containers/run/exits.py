@@ -25,7 +25,6 @@ from sampan.engine.containers.run.restart_policy import Restarts
 from sampan.engine.containers.run.run_resources import RunResources, together
 from sampan.engine.containers.verb import ContainerVerb
 from sampan.lib.concurrency.cleanup import run_shielded
-from sampan.lib.dataclass import dataclass
 from sampan.lib.ids import ContainerId
 from sampan.lib.log import fields
 from sampan.lib.spans import span
@@ -36,8 +35,7 @@ from sampan.runtime.task_spec import ExitStatus
 log = logging.getLogger(__name__)
 
 
-@dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class ExitHandler(ContainerVerb):
+class ExitHandler(ContainerVerb, kw_only=True):
     resources: RunResources
     restarts: Restarts
     eraser: Eraser

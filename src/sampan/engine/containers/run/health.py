@@ -13,6 +13,8 @@ import logging
 from functools import partial
 from typing import Protocol
 
+from msgspec import field
+
 from sampan.engine.containers import record
 from sampan.engine.containers.io.execs import Execs
 from sampan.engine.containers.record import HEALTH_UNHEALTHY, RETIRED, Container, HealthResult
@@ -20,7 +22,6 @@ from sampan.engine.containers.registry import NoSuchContainer
 from sampan.engine.containers.run import health_rules as rules
 from sampan.engine.containers.verb import ContainerVerb
 from sampan.errors import NotFound, NotModified, SampanError
-from sampan.lib.dataclass import dataclass, field
 from sampan.lib.go import gotime
 from sampan.lib.ids import ContainerId
 from sampan.lib.labels import HEALTH_ON_FAILURE
@@ -37,16 +38,15 @@ class Reactions(Protocol):
     async def end_by_force(self, identifier: ContainerId) -> None: ...
 
 
-@dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class HealthChecks(ContainerVerb):
+class HealthChecks(ContainerVerb, kw_only=True):
     """Runs a loop of probes for each running container that has a health check."""
 
     execs: Execs
     reactions: Reactions | None = None  # set once there is a Stopper: it needs us
     probes: int = 0  # of all containers, since the start
     failed_probes: int = 0
-    _loops: dict[ContainerId, asyncio.Task[None]] = field(default_factory=dict, init=False)
-    _reacting: set[ContainerId] = field(default_factory=set, init=False)
+    _loops: dict[ContainerId, asyncio.Task[None]] = field(default_factory=dict)
+    _reacting: set[ContainerId] = field(default_factory=set)
 
     def watch(self, container: Container) -> None:
         """Begin to probe this run, if the container has a probe."""

@@ -9,6 +9,8 @@ Defaults and limits are Docker's (moby daemon/health.go): interval and timeout 3
 
 from collections.abc import Sequence
 
+from msgspec import Struct
+
 from sampan.engine.containers.record import (
     HEALTH_HEALTHY,
     HEALTH_STARTING,
@@ -16,7 +18,6 @@ from sampan.engine.containers.record import (
     Health,
     HealthResult,
 )
-from sampan.lib.dataclass import dataclass
 from sampan.lib.go.goduration import format_duration
 from sampan.lib.go.gotime import NANOS
 from sampan.wire.containers import HealthConfig
@@ -30,8 +31,7 @@ KEPT_RESULTS = 5
 KEPT_OUTPUT_BYTES = 4096
 
 
-@dataclass(frozen=True, slots=True)
-class Probe:
+class Probe(Struct, frozen=True):
     """A health check's command and times, with the defaults filled in."""
 
     argv: tuple[str, ...]

@@ -13,6 +13,9 @@ import logging
 from collections.abc import Mapping
 from functools import partial
 
+from msgspec import Struct, field
+from msgspec.structs import replace
+
 from sampan import errors
 from sampan.engine.containers.create.links import make_link_rules
 from sampan.engine.containers.create.network_plan import find_network, make_endpoint_request
@@ -24,7 +27,6 @@ from sampan.engine.containers.run.dependencies import find_network_owner
 from sampan.engine.containers.spec.user_namespace import NO_REMAPPING, Remapping
 from sampan.engine.containers.verb import ContainerVerb
 from sampan.errors import Conflict, Denied, InvalidArgument, NotFound, SampanError
-from sampan.lib.dataclass import dataclass, field, replace
 from sampan.lib.log import fields
 from sampan.network.endpoints import find_gateway_endpoint
 from sampan.network.model import (
@@ -46,8 +48,7 @@ log = logging.getLogger(__name__)
 KINDS = (Conflict, InvalidArgument, NotFound, Denied, errors.Unsupported, errors.Unavailable)
 
 
-@dataclass(frozen=True, slots=True)
-class Connected:
+class Connected(Struct, frozen=True):
     """A run's place in the networks; `netns` is the namespace's path, "" for the host's."""
 
     netns: str = ""
@@ -65,8 +66,7 @@ def get_running_target(registry: ContainerRegistry, name: str, what: str) -> Con
     return target
 
 
-@dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class Networking(ContainerVerb):
+class Networking(ContainerVerb, kw_only=True):
     service: NodeNetworking
     remapping: Remapping = NO_REMAPPING
 

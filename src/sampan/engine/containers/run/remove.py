@@ -8,6 +8,9 @@ from collections.abc import Sequence
 from contextlib import suppress
 from functools import partial
 
+from msgspec import field
+from msgspec.structs import replace
+
 from sampan.engine.containers import record
 from sampan.engine.containers.record import Container
 from sampan.engine.containers.registry import NoSuchContainer
@@ -16,7 +19,6 @@ from sampan.engine.containers.run.run_resources import together
 from sampan.engine.containers.run.stop import Stopper
 from sampan.engine.containers.verb import ContainerVerb
 from sampan.errors import Conflict, InvalidArgument, NotFound
-from sampan.lib.dataclass import dataclass, field, replace
 from sampan.lib.go import gotime
 from sampan.lib.ids import ContainerId
 from sampan.wire.filters import Filters, InvalidFilter
@@ -43,11 +45,10 @@ class RemovalInProgress(Conflict):
         super().__init__(f"removal of container {text} is already in progress")
 
 
-@dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class Remover(ContainerVerb):
+class Remover(ContainerVerb, kw_only=True):
     stopper: Stopper
     eraser: Eraser
-    _pruning: asyncio.Lock = field(default_factory=asyncio.Lock, init=False)
+    _pruning: asyncio.Lock = field(default_factory=asyncio.Lock)
 
     async def remove(
         self, text: str, *, force: bool = False, volumes: bool = False, link: bool = False

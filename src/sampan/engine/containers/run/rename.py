@@ -8,11 +8,9 @@ from sampan.engine.containers.registry import ContainerNameTaken
 from sampan.engine.containers.run.networking import Networking
 from sampan.engine.containers.verb import ContainerVerb
 from sampan.errors import Conflict, InvalidArgument
-from sampan.lib.dataclass import dataclass
 
 
-@dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class Renamer(ContainerVerb):
+class Renamer(ContainerVerb, kw_only=True):
     networking: Networking
 
     async def rename(self, text: str, name: str) -> None:

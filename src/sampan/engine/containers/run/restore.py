@@ -18,6 +18,8 @@ import shutil
 from contextlib import suppress
 from functools import partial
 
+from msgspec.structs import replace
+
 from sampan.engine.containers import record
 from sampan.engine.containers.record import Container
 from sampan.engine.containers.run.run_resources import RunResources
@@ -25,7 +27,6 @@ from sampan.engine.containers.run.start import ContainerStarter
 from sampan.engine.containers.run.update import Updater
 from sampan.engine.containers.verb import ContainerVerb
 from sampan.errors import NotFound, SampanError
-from sampan.lib.dataclass import dataclass, replace
 from sampan.lib.go import gotime
 from sampan.lib.ids import ContainerId
 from sampan.lib.log import fields
@@ -43,8 +44,7 @@ REACHED_AT_ONCE = 32
 Reached = ContainerTask | ExitStatus | BaseException | None
 
 
-@dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class Restorer(ContainerVerb):
+class Restorer(ContainerVerb, kw_only=True):
     starter: ContainerStarter
     resources: RunResources
     volumes: VolumeStore

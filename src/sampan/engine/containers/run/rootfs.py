@@ -21,9 +21,11 @@ from contextlib import asynccontextmanager, suppress
 from errno import EBUSY, EROFS
 from pathlib import Path
 
+from msgspec import field
+from msgspec.structs import replace
+
 from sampan.engine.containers.verb import ContainerVerb
 from sampan.lib.concurrency.locks import KeyedLocks
-from sampan.lib.dataclass import dataclass, field, replace
 from sampan.lib.ids import ContainerId
 from sampan.lib.log import fields
 from sampan.linux.mounts import make_writable, mount_all, unmount, unmount_below
@@ -45,16 +47,15 @@ def _remove_mount_point(target: Path) -> None:
         os.rmdir(folder)  # noqa: PTH106 - os.walk gives text
 
 
-@dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class RootFilesystems(ContainerVerb):
+class RootFilesystems(ContainerVerb, kw_only=True):
     """Users and mounts by container. Works in worker threads, one step per container at a time."""
 
     snapshots: Snapshotter
     group: int  # root's in the containers' user namespace, which must reach the mounts
     is_shifted: Callable[[ContainerId], bool]
-    _users: dict[ContainerId, int] = field(default_factory=dict, init=False)
-    _read_only: set[ContainerId] = field(default_factory=set, init=False)  # of the mounts
-    _locks: KeyedLocks = field(default_factory=KeyedLocks, init=False)
+    _users: dict[ContainerId, int] = field(default_factory=dict)
+    _read_only: set[ContainerId] = field(default_factory=set)  # of the mounts
+    _locks: KeyedLocks = field(default_factory=KeyedLocks)
 
     def prepare(self, chains: Mapping[ContainerId, ChainId | None]) -> None:
         """Make the writable snapshots, all or none. Blocks."""

@@ -11,6 +11,8 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
+from msgspec import Struct, field
+
 from sampan.engine.containers.create.image_mounts import ImageMounts
 from sampan.engine.containers.record import Container
 from sampan.engine.containers.run.networking import Connected, Networking
@@ -19,15 +21,14 @@ from sampan.engine.containers.run.shm import SharedMemory, is_shareable
 from sampan.engine.containers.run.volume_mounts import VolumeMounts
 from sampan.engine.containers.spec.task import TaskFiles
 from sampan.lib.concurrency.cleanup import run_shielded
-from sampan.lib.dataclass import dataclass, field
 from sampan.lib.spans import span
+from sampan.lib.structs import Collaborator
 from sampan.linux.cgroup_mounts import HierarchyMounts
 from sampan.runtime.task import ContainerTask
 from sampan.runtime.tasks import TaskService
 
 
-@dataclass(frozen=True, slots=True)
-class Acquired:
+class Acquired(Struct, frozen=True):
     """The resources of a start; the task's monitor may still be coming up (`await_ready`)."""
 
     rootfs: Path
@@ -35,8 +36,7 @@ class Acquired:
     task: ContainerTask
 
 
-@dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class RunResources:
+class RunResources(Collaborator, kw_only=True):
     rootfs: RootFilesystems
     images: ImageMounts
     volumes: VolumeMounts
@@ -44,7 +44,7 @@ class RunResources:
     shm: SharedMemory
     tasks: TaskService
     task_files: TaskFiles
-    _hierarchies: HierarchyMounts = field(default_factory=HierarchyMounts, init=False)
+    _hierarchies: HierarchyMounts = field(default_factory=HierarchyMounts)
 
     async def acquire(self, container: Container, undo: AsyncExitStack) -> Acquired:
         """Get all resources of a run side by side, and push their release on `undo`."""

@@ -9,7 +9,6 @@ from pathlib import Path
 from sampan.engine.containers.record import Container
 from sampan.engine.containers.spec.user_namespace import NO_REMAPPING, Remapping
 from sampan.engine.containers.verb import ContainerVerb
-from sampan.lib.dataclass import dataclass
 from sampan.lib.ids import ContainerId
 from sampan.linux.mounts import KernelMount, mount_all, unmount
 
@@ -21,8 +20,7 @@ def is_shareable(container: Container) -> bool:
     return container.host.IpcMode == SHAREABLE
 
 
-@dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class SharedMemory(ContainerVerb):
+class SharedMemory(ContainerVerb, kw_only=True):
     remapping: Remapping = NO_REMAPPING
 
     async def acquire(self, container: Container) -> None:

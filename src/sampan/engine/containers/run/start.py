@@ -33,7 +33,6 @@ from sampan.errors import (
     SampanError,
     SystemFailed,
 )
-from sampan.lib.dataclass import dataclass
 from sampan.lib.go import gotime
 from sampan.lib.ids import ContainerId
 from sampan.lib.log import fields
@@ -54,8 +53,7 @@ class CommandNotStarted(InvalidArgument):
     """The command isn't there (127) or can't be invoked (126)."""
 
 
-@dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class ContainerStarter(ContainerVerb):
+class ContainerStarter(ContainerVerb, kw_only=True):
     hub: AttachHub
     resources: RunResources
     bundles: BundleWriter

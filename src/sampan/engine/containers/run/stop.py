@@ -20,7 +20,6 @@ from sampan.engine.containers.run.restart_policy import Restarts
 from sampan.engine.containers.run.start import ContainerStarter
 from sampan.engine.containers.verb import ContainerVerb
 from sampan.errors import Conflict, Internal, NotModified, Unavailable
-from sampan.lib.dataclass import dataclass
 from sampan.lib.ids import ContainerId
 from sampan.lib.log import fields
 from sampan.lib.systemd import notify
@@ -36,8 +35,7 @@ class CannotKill(Conflict):
         super().__init__(f"cannot kill container: {text}: {reason}")
 
 
-@dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class Stopper(ContainerVerb):
+class Stopper(ContainerVerb, kw_only=True):
     """`timeout_s`: from the stop signal to SIGKILL, for containers that don't set it themselves."""
 
     restarts: Restarts

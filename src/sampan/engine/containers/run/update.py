@@ -12,11 +12,11 @@ from pathlib import Path
 from typing import Any
 
 import msgspec
+from msgspec.structs import replace
 
 from sampan.engine.containers.record import Container
 from sampan.engine.containers.verb import ContainerVerb
 from sampan.errors import Conflict, SampanError
-from sampan.lib.dataclass import dataclass, replace
 from sampan.linux.cgroups import CgroupLayout, CgroupLimits, DeviceLimit
 from sampan.runtime import restart
 from sampan.runtime.spec import limits
@@ -47,8 +47,7 @@ class CannotUpdate(Conflict):
         super().__init__(f"Cannot update container {container.id}: {reason}")
 
 
-@dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class Updater(ContainerVerb):
+class Updater(ContainerVerb, kw_only=True):
     layout: CgroupLayout
     facts: HostLimits
 

@@ -9,12 +9,10 @@ from contextlib import ExitStack
 
 from sampan.engine.containers.record import Container, MountPoint
 from sampan.engine.containers.verb import ContainerVerb
-from sampan.lib.dataclass import dataclass
 from sampan.volumes.store import VolumeStore
 
 
-@dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class VolumeMounts(ContainerVerb):
+class VolumeMounts(ContainerVerb, kw_only=True):
     store: VolumeStore
 
     async def acquire(self, container: Container) -> None:

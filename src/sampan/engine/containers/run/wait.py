@@ -6,10 +6,11 @@ at once whether the container exists, the ticket's `result` blocks.
 
 import asyncio
 
+from msgspec import Struct
+
 from sampan.engine.containers.live import WaitOutcome
 from sampan.engine.containers.verb import ContainerVerb
 from sampan.errors import InvalidArgument
-from sampan.lib.dataclass import dataclass
 from sampan.lib.ids import ContainerId
 
 NOT_RUNNING = "not-running"
@@ -23,8 +24,7 @@ class InvalidCondition(InvalidArgument):
         super().__init__(f'invalid condition: "{condition}"')
 
 
-@dataclass(frozen=True, slots=True)
-class Ticket:
+class Ticket(Struct, frozen=True):
     """One wait. `cancel` when the client goes away."""
 
     _future: asyncio.Future[WaitOutcome]

@@ -11,6 +11,8 @@ from pathlib import Path
 from typing import Any
 
 import msgspec
+from msgspec import Struct
+from msgspec.structs import replace
 
 from sampan.engine.containers.create import links, workdir
 from sampan.engine.containers.create.validate import parse_container_mode
@@ -29,7 +31,6 @@ from sampan.engine.containers.spec.shifted_volumes import ShiftedVolumes
 from sampan.engine.containers.spec.user_namespace import NO_REMAPPING, Remapping
 from sampan.engine.containers.verb import ContainerVerb
 from sampan.errors import Conflict, NotFound
-from sampan.lib.dataclass import dataclass, replace
 from sampan.linux.file_owner import act_as
 from sampan.network.model import BRIDGE
 from sampan.runtime.additions import SpecAdditions
@@ -42,8 +43,7 @@ from sampan.runtime.spec.users import resolve_user
 from sampan.wire.containers import ContainerConfig, Ulimit
 
 
-@dataclass(frozen=True, slots=True)
-class WrittenBundle:
+class WrittenBundle(Struct, frozen=True):
     """A start's changes to the record; `held` keeps mount sources until the process exists."""
 
     config: ContainerConfig
@@ -51,14 +51,12 @@ class WrittenBundle:
     held: ExitStack
 
 
-@dataclass(frozen=True, slots=True)
-class LinkFacts:
+class LinkFacts(Struct, frozen=True):
     hosts: tuple[tuple[str, str], ...] = ()  # (names, address)
     env: tuple[str, ...] = ()
 
 
-@dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class BundleWriter(ContainerVerb):
+class BundleWriter(ContainerVerb, kw_only=True):
     """`init_path` is the host's tini; `default_ulimits` the daemon's."""
 
     networking: Networking

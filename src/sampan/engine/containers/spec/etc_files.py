@@ -9,13 +9,14 @@ import os
 from collections.abc import Sequence
 from pathlib import Path
 
+from msgspec import Struct
+
 from sampan.engine.containers.create.validate import resolve_extra_hosts
 from sampan.engine.containers.paths import ContainerPaths
 from sampan.engine.containers.record import Container
 from sampan.engine.containers.registry import ContainerRegistry
 from sampan.engine.containers.run.dependencies import find_network_owner
 from sampan.lib.atomicfile import write_all
-from sampan.lib.dataclass import dataclass
 from sampan.network.bridge.interface_settings import is_ipv6_disabled
 from sampan.network.model import HOST, NameSettings
 from sampan.network.names import files
@@ -39,8 +40,7 @@ def find_etc_paths(
     return [(path, f"/etc/{path.name}") for path in found]
 
 
-@dataclass(frozen=True, slots=True)
-class EtcFacts:
+class EtcFacts(Struct, frozen=True):
     """`links` are (names, address) pairs; `has_embedded_dns`: a user-defined network resolves
     names.
     """

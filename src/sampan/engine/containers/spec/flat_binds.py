@@ -10,7 +10,8 @@ import stat
 from collections.abc import Iterable, Iterator
 from pathlib import Path
 
-from sampan.lib.dataclass import replace
+from msgspec.structs import replace
+
 from sampan.linux.mounts import list_mounts_below
 from sampan.runtime.runtimes import Runtimes, read_version
 from sampan.runtime.spec.spec_builder import SpecMount

@@ -12,6 +12,8 @@ from collections.abc import Callable, Collection, Iterable, Sequence
 from contextlib import ExitStack
 from pathlib import Path, PurePath
 
+from msgspec.structs import replace
+
 from sampan.engine.containers.create.mounts import (
     NoBindSource,
     has_recursive_attributes,
@@ -21,7 +23,6 @@ from sampan.engine.containers.record import Container, MountPoint
 from sampan.engine.containers.spec.etc_files import EtcPaths
 from sampan.engine.containers.spec.mount_destinations import MountDestinations
 from sampan.errors import InvalidArgument, NotFound
-from sampan.lib.dataclass import replace
 from sampan.linux.beneath import make_dirs_beneath, open_beneath, resolve_beneath
 from sampan.linux.mountinfo import find_mount
 from sampan.linux.mounts import bind, list_locked_options, unmount

@@ -7,6 +7,8 @@ With `userns-remap` all containers but those with `--userns=host` have one user 
 they can share the other namespaces, which belong to it.
 """
 
+from msgspec import Struct
+
 from sampan.engine.containers.create.validate import parse_container_mode
 from sampan.engine.containers.paths import ContainerPaths
 from sampan.engine.containers.record import Container
@@ -14,7 +16,7 @@ from sampan.engine.containers.registry import ContainerRegistry
 from sampan.engine.containers.run.shm import SHAREABLE
 from sampan.engine.containers.spec.user_namespace import NO_REMAPPING, Remapping
 from sampan.errors import Conflict, Internal
-from sampan.lib.dataclass import dataclass
+from sampan.lib.structs import Collaborator
 from sampan.linux.idmap import IdMap
 from sampan.linux.userns import UserNamespace
 from sampan.runtime.spec.spec_builder import HOST, PRIVATE, SpecNamespaces
@@ -40,8 +42,7 @@ class OtherUserNamespace(Conflict):
         )
 
 
-@dataclass(frozen=True, slots=True)
-class RunNamespaces:
+class RunNamespaces(Struct, frozen=True):
     """A run's namespaces, its /dev/shm and, with a user namespace, its id map."""
 
     spec: SpecNamespaces
@@ -49,8 +50,7 @@ class RunNamespaces:
     ids: IdMap | None = None
 
 
-@dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class Namespaces:
+class Namespaces(Collaborator, kw_only=True):
     registry: ContainerRegistry
     paths: ContainerPaths
     remapping: Remapping = NO_REMAPPING

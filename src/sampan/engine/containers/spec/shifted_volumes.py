@@ -8,16 +8,17 @@ shift owners.
 from contextlib import ExitStack
 from pathlib import Path
 
+from msgspec import Struct
+from msgspec.structs import replace
+
 from sampan.engine.containers.record import MountPoint
 from sampan.engine.containers.spec.mounts import drop_pin, make_pin
-from sampan.lib.dataclass import dataclass, replace
 from sampan.linux.userns import NoShiftedOwners, UserNamespace
 from sampan.volumes.drivers import is_host_bind
 from sampan.volumes.store import VolumeStore
 
 
-@dataclass(frozen=True, slots=True)
-class ShiftedVolumes:
+class ShiftedVolumes(Struct, frozen=True):
     """`pins` is a folder for mounts that are there until `held` is closed."""
 
     store: VolumeStore

@@ -4,9 +4,10 @@ import platform
 from collections.abc import Mapping
 from pathlib import Path
 
+from msgspec.structs import replace
+
 from sampan.engine.containers.paths import ContainerPaths
 from sampan.engine.containers.record import Container
-from sampan.lib.dataclass import replace
 from sampan.lib.go.gotime import format_ns
 from sampan.lib.ids import ContainerId
 from sampan.logs import drivers, tags

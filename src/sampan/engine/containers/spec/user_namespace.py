@@ -7,9 +7,10 @@ the host's network or processes) runs as it always did; new ones need `--userns=
 
 from collections.abc import Iterable
 
+from msgspec import Struct
+
 from sampan.engine.containers.record import Container
 from sampan.errors import InvalidArgument
-from sampan.lib.dataclass import dataclass
 from sampan.linux import idmap
 from sampan.linux.idmap import IdMap
 from sampan.linux.privileges import read_privileges
@@ -24,8 +25,7 @@ class NoUserNamespace(InvalidArgument):
     """The container's settings exclude a user namespace."""
 
 
-@dataclass(frozen=True, slots=True)
-class Remapping:
+class Remapping(Struct, frozen=True):
     """`userns` is the one of all containers, None when the setting is off. `flat_binds`:
     see flat_binds.py."""
 

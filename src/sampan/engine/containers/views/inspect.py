@@ -13,7 +13,6 @@ from sampan.engine.containers.verb import ContainerVerb
 from sampan.engine.containers.views.parts import health_view, mount_views, network_views
 from sampan.engine.images.platforms import find_manifest
 from sampan.errors import NotFound
-from sampan.lib.dataclass import dataclass
 from sampan.lib.go import gotime
 from sampan.lib.ids import ContainerId
 from sampan.logs.drivers import is_file_shown
@@ -29,8 +28,7 @@ from sampan.wire.container_views import (
 from sampan.wire.containers import EndpointSettings
 
 
-@dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class Inspector(ContainerVerb):
+class Inspector(ContainerVerb, kw_only=True):
     """`exec_ids` gives the running execs of a container."""
 
     rootfs: RootFilesystems

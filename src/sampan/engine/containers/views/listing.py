@@ -7,6 +7,8 @@ import re
 from collections.abc import Callable, Iterable, Sequence
 from operator import gt, lt
 
+from msgspec import field
+
 from sampan.engine.containers.create import ports
 from sampan.engine.containers.record import HEALTH_NONE, Container
 from sampan.engine.containers.verb import ContainerVerb
@@ -14,7 +16,6 @@ from sampan.engine.containers.views.parts import format_status
 from sampan.engine.containers.views.rows import ContainerRow, summarise_row
 from sampan.engine.images.platforms import find_manifest
 from sampan.errors import InvalidArgument, NotFound
-from sampan.lib.dataclass import dataclass, field
 from sampan.lib.go import gotime
 from sampan.oci.digest import Digest
 from sampan.store.images import ImageStore
@@ -51,13 +52,12 @@ Rows = list[ContainerRow]  # the lister has a method named list
 Summaries = list[ContainerSummary]
 
 
-@dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class Lister(ContainerVerb):
+class Lister(ContainerVerb, kw_only=True):
     """`sizes` gives a container's (own, whole) bytes; it blocks."""
 
     images: ImageStore
     sizes: Callable[[Container], tuple[int, int]]
-    _manifests: dict[Digest, OciDescriptor | None] = field(default_factory=dict, init=False)
+    _manifests: dict[Digest, OciDescriptor | None] = field(default_factory=dict)
 
     async def list(self, filters: Filters, *, everything: bool = False) -> Summaries:
         """Return the summaries of the matching containers, newest first."""

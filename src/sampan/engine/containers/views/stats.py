@@ -9,12 +9,12 @@ import os
 from collections.abc import AsyncIterator
 from pathlib import Path
 
+from msgspec import field
 from msgspec.structs import replace
 
 from sampan.engine.containers.record import Container
 from sampan.engine.containers.verb import ContainerVerb
 from sampan.lib.concurrency.locks import KeyedLocks
-from sampan.lib.dataclass import dataclass, field
 from sampan.lib.go import gotime
 from sampan.linux.cgroup_stats import GroupStats, IoEntry, read_stats
 from sampan.linux.cgroups import CgroupLayout
@@ -28,11 +28,10 @@ _COUNTERS = ("bytes", "packets", "errors", "dropped")  # the first columns of /p
 _NOTHING = ContainerStats(read=gotime.format_ns(0), preread="")
 
 
-@dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class Stats(ContainerVerb):
+class Stats(ContainerVerb, kw_only=True):
     layout: CgroupLayout
-    _recent: dict[str, ContainerStats] = field(default_factory=dict, init=False)
-    _sampling: KeyedLocks = field(default_factory=KeyedLocks, init=False)
+    _recent: dict[str, ContainerStats] = field(default_factory=dict)
+    _sampling: KeyedLocks = field(default_factory=KeyedLocks)
 
     def stream(
         self, text: str, *, follow: bool, one_shot: bool = False

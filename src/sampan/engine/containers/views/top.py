@@ -9,17 +9,17 @@ from collections.abc import Collection
 from contextlib import suppress
 from pathlib import Path
 
+from msgspec import Struct
+
 from sampan.engine.containers.verb import ContainerVerb
 from sampan.errors import Conflict, Internal, InvalidArgument, Unavailable
-from sampan.lib.dataclass import dataclass
 from sampan.lib.needs import PS
 from sampan.linux.cgroups import CgroupLayout
 
 LIMIT_S = 10
 
 
-@dataclass(frozen=True, slots=True)
-class ProcessTable:
+class ProcessTable(Struct, frozen=True):
     titles: tuple[str, ...]
     rows: tuple[tuple[str, ...], ...]
 
@@ -78,8 +78,7 @@ def select_rows(output: str, pids: Collection[int]) -> ProcessTable:
     return ProcessTable(titles, tuple(rows))
 
 
-@dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class Top(ContainerVerb):
+class Top(ContainerVerb, kw_only=True):
     layout: CgroupLayout
 
     async def top(self, text: str, arguments: str) -> ProcessTable:

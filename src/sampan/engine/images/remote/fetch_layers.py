@@ -14,10 +14,11 @@ from collections.abc import Callable
 from contextlib import AsyncExitStack
 from enum import StrEnum
 
+from msgspec import Struct, field
+
 from sampan.engine.images.new_layer import layer_ingest
 from sampan.engine.images.progress import StorageFailed
 from sampan.errors import DataLoss, InvalidArgument, SampanError
-from sampan.lib.dataclass import dataclass, field
 from sampan.oci.descriptor import Descriptor
 from sampan.oci.digest import PREFIX, Digest
 from sampan.registry.client import Repository
@@ -39,14 +40,12 @@ class DownloadPhase(StrEnum):
     COMPLETE = "Download complete"
 
 
-@dataclass(frozen=True, slots=True)
-class LayerState:
+class LayerState(Struct, frozen=True):
     phase: DownloadPhase
     done_bytes: int = 0
 
 
-@dataclass(slots=True)
-class FetchedLayer:
+class FetchedLayer(Struct):
     """A downloaded blob; `ingested` is its extracted layer until somebody claims it."""
 
     ingested: IngestedLayer | None
@@ -60,8 +59,7 @@ class FetchedLayer:
         return found
 
 
-@dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class LayerFetcher(StoreUser):
+class LayerFetcher(StoreUser, kw_only=True):
     """Downloads layers, as many at once as the pull's `Repository` has slots."""
 
     _transfers: Transfers[LayerState, FetchedLayer] = field(default_factory=Transfers)

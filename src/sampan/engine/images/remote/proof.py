@@ -11,7 +11,6 @@ import hashlib
 from sampan.engine.images.progress import Report, StorageFailed, status
 from sampan.errors import DataLoss
 from sampan.lib.concurrency.thread_streams import BlockingSource, stream_to_thread
-from sampan.lib.dataclass import dataclass
 from sampan.lib.ids import short
 from sampan.lib.tar.reader import CHUNK
 from sampan.oci import image_config
@@ -31,8 +30,7 @@ class DiffIdsMismatch(DataLoss):
         super().__init__("layers from manifest don't match image configuration")
 
 
-@dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class Prover(StoreUser):
+class Prover(StoreUser, kw_only=True):
     async def prove(self, resolved: ResolvedManifest, lease: Lease, report: Report) -> None:
         """Fetch all layers and check them against the config, unless the image came from there.
 

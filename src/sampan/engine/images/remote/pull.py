@@ -14,6 +14,8 @@ import sqlite3
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Sequence
 from contextlib import AsyncExitStack
 
+from msgspec import Struct, field
+
 from sampan.engine.images.events import ImageEvents
 from sampan.engine.images.layers import LayersHere
 from sampan.engine.images.progress import (
@@ -34,7 +36,6 @@ from sampan.engine.images.remote.fetch_layers import (
 from sampan.engine.images.remote.layer_tasks import run_concurrently
 from sampan.engine.images.remote.proof import DiffIdsMismatch, Prover
 from sampan.errors import Denied, Unsupported
-from sampan.lib.dataclass import dataclass, field
 from sampan.lib.ids import short
 from sampan.oci import image_config
 from sampan.oci.descriptor import Descriptor, Platform
@@ -60,16 +61,14 @@ SCRATCH = "scratch"
 ATTEMPTS = 3
 
 
-@dataclass(frozen=True, slots=True)
-class Pulled:
+class Pulled(Struct, frozen=True):
     """`is_new`: the name didn't mean this image before, for any platform."""
 
     image: Image
     is_new: bool
 
 
-@dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class Puller(StoreUser):
+class Puller(StoreUser, kw_only=True):
     resolver: ManifestResolver
     events: ImageEvents
     fetcher: LayerFetcher

@@ -9,6 +9,7 @@ import asyncio
 from collections.abc import AsyncIterator, Callable
 
 import msgspec
+from msgspec.structs import asdict
 
 from sampan.engine.images.events import ImageEvents
 from sampan.engine.images.progress import Report, StorageFailed, aux, read_progress, status
@@ -16,7 +17,6 @@ from sampan.engine.images.remote.push_new import NewPusher
 from sampan.engine.images.remote.push_published import NowhereElse, Origins, PublishedPusher
 from sampan.engine.images.remote.pushed_blobs import PushedBlobs
 from sampan.errors import InvalidArgument, NotFound
-from sampan.lib.dataclass import asdict, dataclass
 from sampan.oci.descriptor import Descriptor, Platform
 from sampan.oci.reference import Reference, parse_reference
 from sampan.registry.client import PUSH, Registries
@@ -42,8 +42,7 @@ class NoSuchTag(NotFound):
         super().__init__(f"tag does not exist: {reference.familiar}")
 
 
-@dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class Pusher(StoreUser):
+class Pusher(StoreUser, kw_only=True):
     registries: Registries
     pushed: PushedBlobs
     events: ImageEvents

@@ -13,7 +13,6 @@ from sampan.engine.images.progress import ProgressThrottle, Report, status
 from sampan.engine.images.remote.layer_tasks import run_concurrently
 from sampan.engine.images.remote.pushed_blobs import PushedBlobs
 from sampan.lib.concurrency.thread_streams import BlockingSink, stream_from_thread
-from sampan.lib.dataclass import dataclass
 from sampan.lib.ids import short
 from sampan.oci.descriptor import Descriptor
 from sampan.oci.digest import Digest
@@ -25,8 +24,7 @@ from sampan.store.storage import StoreUser
 from sampan.store.trees.compress import Form, Repacking, describe_compressed
 
 
-@dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class LayerPusher(StoreUser):
+class LayerPusher(StoreUser, kw_only=True):
     """Pushes layers to one repository."""
 
     reference: Reference

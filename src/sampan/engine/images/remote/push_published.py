@@ -9,11 +9,12 @@ elsewhere they might be gigabytes that nobody asked for.
 from collections.abc import AsyncIterator, Iterable, Iterator, Sequence
 from contextlib import suppress
 
+from msgspec import Struct
+
 from sampan.engine.images.progress import status
 from sampan.engine.images.remote.layer_tasks import run_concurrently
 from sampan.engine.images.remote.push_layers import LayerPusher
 from sampan.errors import NotFound, SampanError
-from sampan.lib.dataclass import dataclass
 from sampan.lib.ids import short
 from sampan.oci.descriptor import Descriptor
 from sampan.oci.digest import Digest
@@ -33,8 +34,7 @@ class NowhereElse(NotFound):
         super().__init__(f"{digest} isn't here, and no repository that had it gives it")
 
 
-@dataclass(frozen=True, slots=True)
-class Origins:
+class Origins(Struct, frozen=True):
     """The repositories that had an image, for its missing parts. Only `target`'s registry gets the
     credentials.
     """
@@ -79,8 +79,7 @@ class Origins:
                 yield await self.registries.repository(one, credentials, actions=PULL)
 
 
-@dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class PublishedPusher(LayerPusher):
+class PublishedPusher(LayerPusher, kw_only=True):
     """Pushes one published image to one name."""
 
     origins: Origins

@@ -11,10 +11,10 @@ from collections.abc import AsyncIterator, Iterator
 from contextlib import AsyncExitStack, asynccontextmanager, contextmanager
 
 import aiohttp
+from msgspec import Struct
 from yarl import URL
 
 from sampan.errors import InvalidArgument, NotFound, SampanError, Unavailable
-from sampan.lib.dataclass import dataclass
 from sampan.lib.units import human_size
 from sampan.lib.web.bodies import read_up_to
 from sampan.lib.web.download import open_url
@@ -26,8 +26,7 @@ _SAID_BYTES = 1024  # of an error's body
 _NOT_IN_HOSTS = re.compile(r"[%\s/\\]")
 
 
-@dataclass(frozen=True, slots=True)
-class ArchiveFetchLimits:
+class ArchiveFetchLimits(Struct, frozen=True):
     connect_s: float = 30.0
     silence_s: float = 300.0
     total_s: float = 6 * 3600.0
@@ -71,8 +70,7 @@ class UnsupportedScheme(InvalidArgument):
         super().__init__(f'Get "{hide_credentials(url)}": unsupported protocol scheme "{scheme}"')
 
 
-@dataclass(frozen=True, slots=True)
-class RemoteArchive:
+class RemoteArchive(Struct, frozen=True):
     """`size_bytes` is what the server says, 0 if it doesn't."""
 
     size_bytes: int

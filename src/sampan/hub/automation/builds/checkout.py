@@ -12,13 +12,15 @@ import os
 import shutil
 from pathlib import Path
 
+from msgspec import Struct
+
 from sampan.errors import InvalidArgument
 from sampan.hub.automation.addresses import AddressGuard
 from sampan.hub.automation.builds.remotes import BadSourceUrl, GitRemote, parse_remote
 from sampan.hub.automation.builds.rules import SourceRef
 from sampan.lib.concurrency.workers import Workers
-from sampan.lib.dataclass import dataclass
 from sampan.lib.git import Git, GitFailed
+from sampan.lib.structs import Collaborator
 from sampan.lib.web.url_secrets import hide_credentials
 
 _NOT_SHALLOW = "does not support shallow"
@@ -37,14 +39,12 @@ class RefGone(InvalidArgument):
         super().__init__(f"the source has no {ref.kind} {ref.name}")
 
 
-@dataclass(frozen=True, slots=True)
-class CheckedOutTree:
+class CheckedOutTree(Struct, frozen=True):
     path: Path
     commit: str
 
 
-@dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class Checkout:
+class Checkout(Collaborator, kw_only=True):
     """Runs git for builds and polling. ssh adds new host keys to the file `known_hosts`."""
 
     guard: AddressGuard

@@ -17,9 +17,9 @@ from urllib.parse import quote, urlsplit
 
 import aiohttp
 import msgspec
+from msgspec import Struct
 
 from sampan.errors import InvalidArgument, Unavailable
-from sampan.lib.dataclass import dataclass
 from sampan.lib.tls import client_context
 from sampan.lib.web.bodies import read_up_to
 from sampan.lib.web.failures import describe_failure
@@ -40,8 +40,7 @@ class EngineRefused(Unavailable):
         super().__init__(f"the build engine refused: {reason} (HTTP {status})")
 
 
-@dataclass(frozen=True, slots=True)
-class Recipe:
+class Recipe(Struct, frozen=True):
     """The options of one build; `registries` are credentials by host, as in X-Registry-Config.
 
     `cache` is the name that the result gets, and `steps_of` are images whose steps may be reused;

@@ -13,6 +13,7 @@ from functools import partial
 from pathlib import Path
 from weakref import WeakValueDictionary
 
+from msgspec import field
 from sqlalchemy import Connection
 
 from sampan.errors import SampanError
@@ -26,7 +27,7 @@ from sampan.hub.automation.rights import find_lost_right
 from sampan.hub.automation.sealing import SecretSealer
 from sampan.hub.db.engine import HubDatabase
 from sampan.lib.concurrency.tasks import TaskGroup, repeat
-from sampan.lib.dataclass import dataclass, field
+from sampan.lib.structs import Collaborator
 
 log = logging.getLogger(__name__)
 
@@ -52,8 +53,7 @@ def enqueue_matching(
     ]
 
 
-@dataclass(slots=True, eq=False, repr=False)
-class Poller:
+class Poller(Collaborator):
     database: HubDatabase
     sealer: SecretSealer
     checkout: Checkout

@@ -14,13 +14,13 @@ import time
 from collections.abc import Sequence
 from enum import StrEnum
 
+from msgspec import Struct
 from sqlalchemy import Connection, delete, insert, select, update
 
 from sampan.errors import Conflict, NotFound
 from sampan.hub.automation.builds.rules import BuildRule, SourceRef
 from sampan.hub.automation.schema import builds
 from sampan.hub.db.rows import get_record, has_rows, list_page, make_record
-from sampan.lib.dataclass import dataclass
 
 ATTEMPTS = 3
 KEPT = 100  # ended builds per repository
@@ -45,8 +45,7 @@ class Trigger(StrEnum):
     MANUAL = "manual"
 
 
-@dataclass(frozen=True, slots=True)
-class AutomatedBuild:
+class AutomatedBuild(Struct, frozen=True):
     id: int
     repository_id: int
     trigger: str

@@ -10,8 +10,9 @@ from collections.abc import Sequence
 from pathlib import Path
 from urllib.parse import quote, unquote, urlsplit
 
+from msgspec import Struct
+
 from sampan.errors import InvalidArgument
-from sampan.lib.dataclass import dataclass
 
 _SCP = re.compile(r"([A-Za-z0-9][A-Za-z0-9._-]*@)([A-Za-z0-9][A-Za-z0-9.-]*):([^/].*|/.*)")
 # nothing that git's HTTP library would read otherwise than we do (it decodes %xx and has an IDNA
@@ -25,8 +26,7 @@ class BadSourceUrl(InvalidArgument):
     pass
 
 
-@dataclass(frozen=True, slots=True)
-class GitRemote:
+class GitRemote(Struct, frozen=True):
     """A checked address: `url` is passed to git; `host` is empty for a local path."""
 
     url: str

@@ -14,6 +14,9 @@ import re
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
+from msgspec import Struct
+from msgspec.structs import replace
+
 from sampan.errors import InvalidArgument
 from sampan.hub.tidying.patterns import (
     BadTagPattern,
@@ -21,7 +24,6 @@ from sampan.hub.tidying.patterns import (
     is_expression,
     matches_any,
 )
-from sampan.lib.dataclass import dataclass, replace
 
 if TYPE_CHECKING:
     import re2
@@ -38,8 +40,7 @@ class BadBuildRule(InvalidArgument):
     pass
 
 
-@dataclass(frozen=True, slots=True)
-class SourceRef:
+class SourceRef(Struct, frozen=True):
     """A branch or tag of a source. `kind` is BRANCH or TAG."""
 
     kind: str
@@ -51,8 +52,7 @@ class SourceRef:
         return _REF[self.kind] + self.name
 
 
-@dataclass(frozen=True, slots=True)
-class BuildRule:
+class BuildRule(Struct, frozen=True):
     """One build rule; without `autobuild` it builds only on request."""
 
     source_type: str

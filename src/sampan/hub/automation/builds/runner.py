@@ -11,6 +11,8 @@ import shutil
 from contextlib import suppress
 from pathlib import Path
 
+from msgspec import field
+
 from sampan.hub.automation.builds import queue
 from sampan.hub.automation.builds.logs import BuildLogs
 from sampan.hub.automation.builds.queue import AutomatedBuild, BuildStatus
@@ -19,8 +21,8 @@ from sampan.hub.db.engine import HubDatabase
 from sampan.lib.concurrency.cleanup import run_shielded
 from sampan.lib.concurrency.tasks import TaskGroup, repeat
 from sampan.lib.concurrency.workers import Workers
-from sampan.lib.dataclass import dataclass, field
 from sampan.lib.log import fields
+from sampan.lib.structs import Collaborator
 
 log = logging.getLogger(__name__)
 
@@ -28,8 +30,7 @@ LOOK_EVERY_S = 5.0
 SWEEP_EVERY_S = 3600.0
 
 
-@dataclass(slots=True, eq=False, repr=False)
-class BuildRunner:
+class BuildRunner(Collaborator):
     """Runs queued builds. Call `wake` and `cancel` on the event loop, after the commit."""
 
     database: HubDatabase

@@ -13,6 +13,7 @@ from collections.abc import Mapping, Sequence
 
 from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
+from msgspec import Struct
 from sqlalchemy import Connection, delete, insert, select, update
 
 from sampan.errors import InvalidArgument, NotFound
@@ -29,7 +30,6 @@ from sampan.hub.automation.rights import can_act
 from sampan.hub.automation.schema import build_rules, build_source_refs, build_sources
 from sampan.hub.automation.sealing import SecretSealer
 from sampan.hub.db.rows import find_record, list_records
-from sampan.lib.dataclass import dataclass
 
 POLL_CHOICES_S = (0, 60, 300, 900, 3600, 86400)
 ARGUMENTS_MOST = 50
@@ -37,8 +37,7 @@ _NAME = re.compile(r"[A-Za-z_][A-Za-z0-9_]{0,254}")
 _VALUE_MOST = 4096
 
 
-@dataclass(frozen=True, slots=True)
-class GitBuildSource:
+class GitBuildSource(Struct, frozen=True):
     """A repository's git source; `deploy_key`, `trigger_secret` and `arguments` are sealed."""
 
     repository_id: int
@@ -152,7 +151,7 @@ def set_rules(connection: Connection, repository_id: int, rules: Sequence[BuildR
     note_repository(connection, repository_id, "repo.builds")
     connection.execute(delete(build_rules).filter_by(repository_id=repository_id))
     for position, rule in enumerate(checked):
-        values = {name: getattr(rule, name) for name in BuildRule.__slots__}
+        values = {name: getattr(rule, name) for name in BuildRule.__struct_fields__}
         connection.execute(
             insert(build_rules).values(repository_id=repository_id, position=position, **values)
         )

@@ -14,11 +14,11 @@ from collections.abc import Iterator, Mapping
 from typing import Any
 
 import msgspec
+from msgspec import Struct
 
 from sampan.errors import InvalidArgument, Unauthenticated
 from sampan.hub.automation.builds.rules import BRANCH, TAG, SourceRef, parse_ref
 from sampan.hub.automation.webhooks.payload import sign_body
-from sampan.lib.dataclass import dataclass
 
 _PUSHES = {
     "X-GitHub-Event": {"push"},
@@ -37,8 +37,7 @@ class BadPayload(InvalidArgument):
         super().__init__(f"the payload can't be read: {reason}")
 
 
-@dataclass(frozen=True, slots=True)
-class PushedRef:
+class PushedRef(Struct, frozen=True):
     ref: SourceRef
     commit: str
 

@@ -25,6 +25,7 @@ from collections.abc import AsyncIterator, Sequence
 from pathlib import Path
 from typing import Any
 
+from msgspec import Struct
 from sqlalchemy import Connection
 
 from sampan.errors import InvalidArgument, SampanError
@@ -49,9 +50,9 @@ from sampan.hub.db.engine import HubDatabase
 from sampan.lib.concurrency.cleanup import run_shielded
 from sampan.lib.concurrency.tasks import tasks_beside
 from sampan.lib.concurrency.workers import Workers
-from sampan.lib.dataclass import dataclass
 from sampan.lib.git import GitFailed
 from sampan.lib.log import fields
+from sampan.lib.structs import Collaborator
 
 log = logging.getLogger(__name__)
 
@@ -62,8 +63,7 @@ PUSH_LIMIT_S = 1800
 PUSHES = 3
 
 
-@dataclass(frozen=True, slots=True)
-class BuildTokens:
+class BuildTokens(Struct, frozen=True):
     """Signs the registry tokens that the engine uses for a build, valid for `life_s`."""
 
     signer: Signer
@@ -82,8 +82,7 @@ class BuildTokens:
         )
 
 
-@dataclass(frozen=True, slots=True)
-class Ending:
+class Ending(Struct, frozen=True):
     state: BuildStatus
     reason: str = ""
     digest: str = ""
@@ -93,8 +92,7 @@ class BuildFailed(InvalidArgument):
     """The engine's complaint about the Dockerfile or the push."""
 
 
-@dataclass(frozen=True, slots=True)
-class _Permit:
+class _Permit(Struct, frozen=True):
     """A source with the caller whose rights it is built with."""
 
     source: GitBuildSource
@@ -102,8 +100,7 @@ class _Permit:
     repository: HubRepository
 
 
-@dataclass(slots=True, eq=False, repr=False, kw_only=True)
-class BuildWork:
+class BuildWork(Collaborator, kw_only=True):
     """Carries out builds, several at once. `registry` is the hub as the engine reaches it."""
 
     registry: str

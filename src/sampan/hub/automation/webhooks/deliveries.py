@@ -17,6 +17,7 @@ import uuid
 from collections.abc import Collection, Sequence
 from urllib.parse import urlsplit
 
+from msgspec import Struct
 from sqlalchemy import Connection, Update, delete, func, insert, select, update
 
 from sampan.errors import NotFound
@@ -34,7 +35,6 @@ from sampan.hub.automation.webhooks.hooks import Webhook, list_active
 from sampan.hub.automation.webhooks.payload import PUSH, TEST, Push, make_payload
 from sampan.hub.db.rows import get_record, has_rows, list_page, make_record
 from sampan.hub.db.schema import push_events, repositories
-from sampan.lib.dataclass import dataclass
 
 PENDING, DELIVERED, FAILED = "pending", "delivered", "failed"
 KEPT = 200  # ended deliveries per webhook
@@ -43,8 +43,7 @@ WAITING_MOST = 1000  # looked at in one round
 _INTERRUPTED = "cut off when the hub was stopped"
 
 
-@dataclass(frozen=True, slots=True)
-class Delivery:
+class Delivery(Struct, frozen=True):
     id: str
     webhook_id: int
     event: str
@@ -58,8 +57,7 @@ class Delivery:
     replay_of: str | None
 
 
-@dataclass(frozen=True, slots=True)
-class DeliveryAttempt:
+class DeliveryAttempt(Struct, frozen=True):
     """One try of a delivery; `latency_ns` is None while it is under way, or if it was cut off."""
 
     number: int
@@ -70,8 +68,7 @@ class DeliveryAttempt:
     response: str
 
 
-@dataclass(frozen=True, slots=True)
-class Claimed:
+class Claimed(Struct, frozen=True):
     """A delivery whose attempt has begun, with all that is needed to send it; `secret` is
     sealed.
     """

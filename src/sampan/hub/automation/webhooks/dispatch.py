@@ -15,6 +15,7 @@ import time
 from collections.abc import Callable
 from contextlib import suppress
 
+from msgspec import field
 from sqlalchemy import Connection
 
 from sampan.hub.automation.outgoing import Poster, PostOutcome
@@ -25,16 +26,15 @@ from sampan.hub.automation.webhooks.fairness import AT_ONCE, DueDelivery, RetryS
 from sampan.hub.automation.webhooks.payload import make_headers
 from sampan.hub.db.engine import HubDatabase
 from sampan.lib.concurrency.tasks import TaskGroup
-from sampan.lib.dataclass import dataclass, field
 from sampan.lib.log import fields
+from sampan.lib.structs import Collaborator
 
 log = logging.getLogger(__name__)
 
 LOOK_EVERY_S = 1.0
 
 
-@dataclass(slots=True, eq=False, repr=False, kw_only=True)
-class WebhookDispatcher:
+class WebhookDispatcher(Collaborator, kw_only=True):
     """Sends due deliveries. `clock_ns` is Unix time, `chance` a random number from 0 to 1."""
 
     database: HubDatabase

@@ -8,7 +8,7 @@ the host, with the fewest under way, then to the delivery that has waited longes
 from collections import Counter
 from collections.abc import Iterable, Sequence
 
-from sampan.lib.dataclass import dataclass
+from msgspec import Struct
 
 AT_ONCE = 64
 PER_HOST = 4
@@ -16,8 +16,7 @@ PER_OWNER = 24
 SECOND_NS = 10**9
 
 
-@dataclass(frozen=True, slots=True)
-class RetrySchedule:
+class RetrySchedule(Struct, frozen=True):
     """The pauses between attempts: 10 s, doubling up to an hour, some six hours in all.
 
     Each pause varies by up to a fifth, so that deliveries that failed together don't return
@@ -35,8 +34,7 @@ class RetrySchedule:
         return int(pause_s * (1 + self.jitter * (2 * chance - 1)) * SECOND_NS)
 
 
-@dataclass(frozen=True, slots=True)
-class DueDelivery:
+class DueDelivery(Struct, frozen=True):
     """A delivery that is due, or under way; `owner_id` is the repository's namespace."""
 
     id: str

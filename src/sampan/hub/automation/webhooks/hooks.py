@@ -7,6 +7,7 @@ import logging
 import secrets
 import time
 
+from msgspec import Struct
 from sqlalchemy import Connection, delete, func, insert, select, update
 
 from sampan.errors import AlreadyExists, Conflict, InvalidArgument, NotFound
@@ -16,7 +17,6 @@ from sampan.hub.automation.rights import can_act
 from sampan.hub.automation.schema import webhooks
 from sampan.hub.automation.sealing import SecretSealer
 from sampan.hub.db.rows import get_record, list_records
-from sampan.lib.dataclass import dataclass
 from sampan.lib.log import fields
 
 log = logging.getLogger(__name__)
@@ -25,8 +25,7 @@ NAME_MOST = 100
 HOOKS_MOST = 20
 
 
-@dataclass(frozen=True, slots=True)
-class Webhook:
+class Webhook(Struct, frozen=True):
     id: int
     repository_id: int
     name: str

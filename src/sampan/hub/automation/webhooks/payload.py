@@ -10,17 +10,16 @@ import hmac
 from typing import Any
 
 import msgspec
+from msgspec import Struct
 
 from sampan.hub.accounts.repository_access import HubRepository
-from sampan.lib.dataclass import dataclass
 
 PUSH, TEST = "push", "test"
 AGENT = "Sampan-Hub-Webhook/1"
 _SECOND_NS = 10**9
 
 
-@dataclass(frozen=True, slots=True)
-class Push:
+class Push(Struct, frozen=True):
     tag: str
     pusher: str
     time_ns: int

@@ -2,6 +2,7 @@
 
 from functools import partial
 
+from msgspec.structs import replace
 from sqlalchemy import Connection
 
 from sampan.errors import DataLoss
@@ -11,7 +12,6 @@ from sampan.hub.storage.driver import StorageDriver
 from sampan.hub.v2 import releases
 from sampan.hub.web.frames import REPOSITORY, frame_repository
 from sampan.hub.web.visit import Page, Reply, Visit
-from sampan.lib.dataclass import replace
 
 TAGS_PER_PAGE = 25
 CONFIG_MOST_BYTES = 1 << 20

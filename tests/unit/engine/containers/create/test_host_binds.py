@@ -4,13 +4,13 @@ import os
 import subprocess
 
 import pytest
+from msgspec.structs import replace
 
 from sampan.engine.containers.create import host_binds
 from sampan.engine.containers.create.host_binds import HostBinds
 from sampan.engine.containers.create.mounts import NoBindSource, parse_bind
 from sampan.engine.containers.views.parts import mount_view
 from sampan.errors import InvalidArgument
-from sampan.lib.dataclass import replace
 
 
 @pytest.fixture

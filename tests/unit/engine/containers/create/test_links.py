@@ -1,10 +1,10 @@
 import pytest
+from msgspec.structs import replace
 
 from sampan.engine.containers.create import links
 from sampan.engine.containers.create.links import make_link_environment, make_link_rules
 from sampan.engine.containers.record import NetworkMembership
 from sampan.errors import InvalidArgument
-from sampan.lib.dataclass import replace
 from sampan.network.model import SandboxEndpoint
 from sampan.network.ports.ruleset import LinkRule
 from sampan.wire.containers import EndpointSettings

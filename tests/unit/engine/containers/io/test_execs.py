@@ -2,13 +2,13 @@ import asyncio
 import os
 
 import pytest
+from msgspec.structs import replace
 
 from sampan.engine.containers.io import execs as execs_module
 from sampan.engine.containers.io.exec_process import find_user, make_environment, with_home
 from sampan.engine.containers.io.execs import Execs, ProbeTimedOut
 from sampan.engine.containers.record import RunState
 from sampan.errors import Conflict, Internal, NotFound
-from sampan.lib.dataclass import replace
 from sampan.runtime.monitor.control import MonitorGone
 from sampan.runtime.task_spec import LaunchFailed
 from sampan.wire.execs import ExecCreate, ExecStart

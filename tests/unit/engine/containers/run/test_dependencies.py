@@ -1,9 +1,10 @@
 """Whom a container needs running, whom it waits for, and who stops before it."""
 
+from msgspec.structs import replace
+
 from sampan.engine.containers.record import ContainerLink, NetworkMembership, RunState
 from sampan.engine.containers.run import dependencies
 from sampan.engine.containers.run.dependencies import find_network_owner, list_missing_owners
-from sampan.lib.dataclass import replace
 from sampan.wire.containers import EndpointSettings, HostSettings
 from unit.engine.containers.samples import container
 

@@ -1,8 +1,9 @@
 import asyncio
 
+from msgspec.structs import replace
+
 from sampan.engine.containers.record import RunState
 from sampan.engine.containers.run.restart_policy import Restarts
-from sampan.lib.dataclass import replace
 from sampan.lib.go.gotime import NANOS
 from sampan.wire.containers import HostSettings, RestartSettings
 from unit.engine.containers.samples import container

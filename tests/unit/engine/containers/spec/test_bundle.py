@@ -1,6 +1,7 @@
+from msgspec.structs import replace
+
 from sampan.engine.containers.record import ContainerLink, NetworkMembership, RunState
 from sampan.engine.containers.spec.bundle import BundleWriter
-from sampan.lib.dataclass import replace
 from sampan.wire.containers import EndpointSettings
 from unit.engine.containers.samples import container
 

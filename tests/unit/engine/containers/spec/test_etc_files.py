@@ -1,10 +1,10 @@
 import pytest
+from msgspec.structs import replace
 
 from sampan.engine.containers.create.validate import NoHostGateway
 from sampan.engine.containers.record import NetworkMembership
 from sampan.engine.containers.spec import etc_files
 from sampan.engine.containers.spec.etc_files import EtcFacts, EtcFiles
-from sampan.lib.dataclass import replace
 from sampan.network.model import NameSettings, SandboxEndpoint
 from sampan.wire.containers import EndpointSettings, HostSettings
 from unit.engine.containers.samples import container

@@ -1,6 +1,7 @@
+from msgspec.structs import replace
+
 from sampan.engine.containers.paths import ContainerPaths
 from sampan.engine.containers.spec.task import TaskFiles, log_target
-from sampan.lib.dataclass import replace
 from sampan.runtime.runtimes import OciRuntime, Runtimes
 from sampan.wire.containers import HostSettings, LogSettings
 from unit.engine.containers.samples import container

@@ -1,13 +1,13 @@
 import asyncio
 
 import pytest
+from msgspec.structs import replace
 
 from sampan.engine.containers.record import Health, MountPoint, NetworkMembership, RunState
 from sampan.engine.containers.registry import NoSuchContainer
 from sampan.engine.containers.views.listing import Lister
 from sampan.engine.containers.views.rows import summarise_row
 from sampan.errors import NotFound
-from sampan.lib.dataclass import replace
 from sampan.network.model import PublishedPort
 from sampan.wire.containers import EndpointSettings
 from sampan.wire.filters import Filters, InvalidFilter

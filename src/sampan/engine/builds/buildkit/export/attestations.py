@@ -14,9 +14,10 @@ from typing import Any
 from urllib.parse import quote
 
 import msgspec
+from msgspec import Struct, field
+from msgspec.structs import replace
 
 from sampan.errors import InvalidArgument, Unsupported
-from sampan.lib.dataclass import dataclass, field, replace
 from sampan.lib.go import gotime
 from sampan.lib.go.gobool import BOOLEANS
 from sampan.lib.web.url_secrets import hide_credentials
@@ -33,8 +34,7 @@ _OPTIONS = frozenset({"mode", "builder-id", "filename", "version", "reproducible
 _SECRETIVE = ("build-arg:", "label:", "context:")  # attributes that mode=min leaves out
 
 
-@dataclass(frozen=True, slots=True)
-class AttestationOptions:
+class AttestationOptions(Struct, frozen=True):
     """The requested attestations. `provenance` is its mode, "" for none; `generator` is the image
     that makes the SBOM with `parameters`, "" for the built-in scanner.
     """
@@ -52,16 +52,14 @@ class AttestationOptions:
         return bool(self.provenance or self.sbom)
 
 
-@dataclass(frozen=True, slots=True)
-class GeneratedSbom:
+class GeneratedSbom(Struct, frozen=True):
     """An SPDX document that a generator wrote into the file `name`."""
 
     name: str
     predicate: object
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class BuildFacts:
+class BuildFacts(Struct, frozen=True, kw_only=True):
     """The facts of one build that its attestations state.
 
     `bases` are its base images by name, `own_bases` those of each of several platforms;

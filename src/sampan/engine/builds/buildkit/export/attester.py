@@ -3,6 +3,7 @@
 from collections.abc import Callable, Mapping, Sequence
 
 import msgspec
+from msgspec import Struct
 
 from sampan.builder.results import ImageState
 from sampan.engine.builds.buildkit.build_call import BuildResult
@@ -16,7 +17,6 @@ from sampan.engine.builds.buildkit.export.attestations import (
 from sampan.engine.builds.builds import Builds
 from sampan.engine.builds.sbom.document import make_document
 from sampan.engine.builds.sbom.scan import ScannedPackages, read_packages
-from sampan.lib.dataclass import dataclass
 from sampan.oci.digest import Digest
 from sampan.oci.platform import Platform
 from sampan.oci.reference import Reference
@@ -25,8 +25,7 @@ from sampan.store.index_writer import Attestation
 from sampan.wire.buildkit.control import Exporter
 
 
-@dataclass(frozen=True, slots=True)
-class Attester:
+class Attester(Struct, frozen=True):
     """Makes the attestations of the build `reference`; `packages` are by image id."""
 
     images: ImageStore
@@ -88,8 +87,7 @@ async def make_attester(result: BuildResult, builds: Builds) -> Attester:
     return Attester(builds.images, facts, result.reference, packages)
 
 
-@dataclass(frozen=True, slots=True)
-class ExportCall:
+class ExportCall(Struct, frozen=True):
     """A result with its attestations, for the exporter `number` of the client in `session`."""
 
     result: BuildResult

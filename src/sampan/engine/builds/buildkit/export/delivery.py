@@ -13,6 +13,7 @@ from functools import partial
 from typing import Any
 
 import msgspec
+from msgspec.structs import replace
 
 from sampan.engine.builds.buildkit.export.attester import ExportCall
 from sampan.engine.builds.buildkit.export.attributes import is_off, is_on
@@ -26,7 +27,6 @@ from sampan.engine.builds.buildkit.vertices import VertexProgress
 from sampan.engine.builds.cache_store import copy_blob
 from sampan.engine.images.remote.push import Pusher
 from sampan.lib.concurrency.thread_streams import BlockingSink, stream_from_thread
-from sampan.lib.dataclass import dataclass, replace
 from sampan.oci.descriptor import Descriptor
 from sampan.oci.digest import Digest
 from sampan.oci.reference import Reference
@@ -37,8 +37,7 @@ from sampan.store.storage import StoreUser
 from sampan.wire.buildkit.content import EXPORT_STORE, WRITE
 
 
-@dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class Deliverer(StoreUser):
+class Deliverer(StoreUser, kw_only=True):
     pusher: Pusher
     sessions: ClientSessions
 

@@ -31,7 +31,6 @@ from sampan.engine.builds.buildkit.vertices import VertexProgress, Vertices
 from sampan.engine.builds.builds import Builds
 from sampan.engine.images.tag import Tagger
 from sampan.errors import Unsupported
-from sampan.lib.dataclass import dataclass
 from sampan.store.images import Image, NamedImage
 from sampan.wire.buildkit.control import Exporter, SolveRequest
 
@@ -57,8 +56,7 @@ def list_exporters(request: SolveRequest) -> list[Exporter]:
     return found
 
 
-@dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class ResultExporter(ResultWriter):
+class ResultExporter(ResultWriter, kw_only=True):
     """Runs the exporters of a build, and shows their progress."""
 
     tagger: Tagger

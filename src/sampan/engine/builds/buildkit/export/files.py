@@ -21,15 +21,14 @@ from sampan.engine.builds.buildkit.session.sessions import ClientSessions
 from sampan.engine.builds.builds import Builds
 from sampan.lib.concurrency.thread_streams import stream_from_thread
 from sampan.lib.concurrency.workers import Workers
-from sampan.lib.dataclass import dataclass
 from sampan.lib.go import gotime
+from sampan.lib.structs import Collaborator
 from sampan.lib.tar.reader import TarEntry, TarKind
 from sampan.store.trees.diff import write_tree
 from sampan.wire.buildkit.control import Exporter
 
 
-@dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class FilesExporter:
+class FilesExporter(Collaborator, kw_only=True):
     builds: Builds
     sessions: ClientSessions
     workers: Workers

@@ -6,6 +6,7 @@ What was asked for by platform is an index, and so is an image with attestations
 from collections.abc import Sequence
 
 import msgspec
+from msgspec import Struct
 
 from sampan.engine.builds.buildkit.build_call import BuildResult
 from sampan.engine.builds.buildkit.export.annotations import (
@@ -20,7 +21,6 @@ from sampan.engine.builds.buildkit.export.attester import ExportCall
 from sampan.engine.builds.buildkit.export.attributes import is_on, parse_exporter_form
 from sampan.engine.builds.buildkit.export.names import ImageNaming, list_names
 from sampan.errors import InvalidArgument
-from sampan.lib.dataclass import dataclass
 from sampan.oci import manifest as manifests
 from sampan.oci import mediatypes
 from sampan.oci.descriptor import Descriptor
@@ -39,8 +39,7 @@ class OnlyOci(InvalidArgument):
         super().__init__(f'cannot export {what} with "oci-mediatypes=false"')
 
 
-@dataclass(frozen=True, slots=True)
-class StoredResult:
+class StoredResult(Struct, frozen=True):
     """`top` is the manifest or index, with the annotations of its entry in a layout; `found` is the
     image in it for this machine.
     """
@@ -49,8 +48,7 @@ class StoredResult:
     found: NamedImage
 
 
-@dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class ResultWriter(IndexWriter):
+class ResultWriter(IndexWriter, kw_only=True):
     """Writes manifests and indexes. Its methods block; `lease` keeps their blobs."""
 
     def write(self, call: ExportCall, lease: Lease, naming: ImageNaming = NO_NAMES) -> StoredResult:

@@ -11,15 +11,15 @@
 Pure.
 """
 
+from msgspec import Struct
+
 from sampan.engine.builds.buildkit.export.attributes import is_off, is_on
 from sampan.errors import InvalidArgument
-from sampan.lib.dataclass import dataclass
 from sampan.oci.reference import Reference, parse_reference
 from sampan.wire.buildkit.control import Exporter
 
 
-@dataclass(frozen=True, slots=True)
-class ImageNaming:
+class ImageNaming(Struct, frozen=True):
     """`tags` are names here; in the repositories `known_as` the image is known by its digest. A
     name in `pushes` without a tag is pushed by digest.
     """

@@ -11,6 +11,8 @@ from functools import partial
 from pathlib import Path
 
 import msgspec
+from msgspec import Struct
+from msgspec.structs import replace
 
 from sampan.builder.exporters import store_child
 from sampan.builder.files.directory import DirectoryTree
@@ -30,7 +32,6 @@ from sampan.engine.builds.buildkit.running import RunningBuild
 from sampan.engine.builds.buildkit.session.client_files import ClientFiles
 from sampan.engine.builds.buildkit.session.filesync import PathChoice
 from sampan.errors import InvalidArgument, SampanError, Unsupported
-from sampan.lib.dataclass import dataclass, replace
 from sampan.lib.tar.reader import TarEntry
 from sampan.oci import image_config
 from sampan.store.images import ImageStore
@@ -137,8 +138,7 @@ def _make_context(files: ClientFiles, source: SourceOp) -> BuildContext:
     return _Remote(_parse_address(source), source.attrs, files.job)
 
 
-@dataclass(frozen=True, slots=True)
-class _Local:
+class _Local(Struct, frozen=True):
     """See ops.source.BuildContext."""
 
     files: ClientFiles
@@ -160,8 +160,7 @@ class _Local:
             raise InvalidArgument(f"invalid {attribute}: {error}") from error
 
 
-@dataclass(frozen=True, slots=True)
-class _Remote:
+class _Remote(Struct, frozen=True):
     """See ops.source.BuildContext. A repository, or one downloaded or uploaded file."""
 
     address: GitUrl | str

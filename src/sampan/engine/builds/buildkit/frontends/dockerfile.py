@@ -9,6 +9,8 @@ from collections.abc import Mapping
 from functools import partial
 from pathlib import Path
 
+from msgspec.structs import replace
+
 from sampan.builder.build_spec import BuildSpec, parse_epoch_ns
 from sampan.builder.cache.records import SolvedStep
 from sampan.builder.cache.space import get_cache_space
@@ -47,7 +49,6 @@ from sampan.engine.builds.buildkit.vertices import Vertices
 from sampan.engine.builds.builds import EmptyDockerfile
 from sampan.engine.builds.caches import INLINE
 from sampan.errors import InvalidArgument, NotFound, SampanError
-from sampan.lib.dataclass import replace
 from sampan.lib.go import gotime
 from sampan.oci.platform import Platform
 from sampan.store.images import Image

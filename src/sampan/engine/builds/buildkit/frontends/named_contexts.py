@@ -12,6 +12,8 @@ ours has one source operation that names the image by its id.
 import asyncio
 from collections.abc import Mapping
 
+from msgspec import field
+
 from sampan.builder.files.trees import FileTree
 from sampan.builder.git_url import parse_git_url
 from sampan.builder.llb.lower import RESULT
@@ -20,7 +22,7 @@ from sampan.builder.results import ImageState
 from sampan.engine.builds.buildkit.jobs import BuildJob
 from sampan.engine.builds.buildkit.session.client_files import ClientFiles, FetchedContext
 from sampan.errors import InvalidArgument, Unsupported
-from sampan.lib.dataclass import dataclass, field
+from sampan.lib.structs import Collaborator
 from sampan.lib.web.url_secrets import hide_credentials
 from sampan.oci.digest import Digest, sha256_of
 from sampan.wire.buildkit.common import Definition, Op, OpInput, OpMetadata, SourceOp
@@ -63,8 +65,7 @@ def is_result(definition: Definition) -> bool:
     return len(named) == 1 and len(definition.ops) == len(sources)
 
 
-@dataclass(slots=True, eq=False, repr=False)
-class RemoteContext:
+class RemoteContext(Collaborator):
     """See ops.source.BuildContext. A repository or an archive, which lives as long as the job."""
 
     url: str

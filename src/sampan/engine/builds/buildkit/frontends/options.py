@@ -27,7 +27,6 @@ from sampan.engine.builds.buildkit.frontends.outline import QUESTIONS
 from sampan.engine.builds.caches import REGISTRY, CacheOption
 from sampan.engine.builds.request import KEEP_GIT_ARGUMENT, is_true
 from sampan.errors import InvalidArgument, Unsupported
-from sampan.lib.dataclass import dataclass
 from sampan.oci.platform import Platform, host_platform, parse_platform
 from sampan.wire.containers import HostSettings, Ulimit
 
@@ -74,8 +73,7 @@ class _CacheEntry(msgspec.Struct, frozen=True, rename={"type": "Type", "attrs": 
     attrs: dict[str, str] | None = None
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class FrontendOptions:
+class FrontendOptions(msgspec.Struct, frozen=True, kw_only=True):
     """`sessions` names the session of each directory that the build's own doesn't serve."""
 
     spec: BuildSpec  # without the files, and what the build adds

@@ -11,12 +11,12 @@ from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 
 import msgspec
+from msgspec.structs import replace
 
 from sampan.builder.build_spec import BuildSpec
 from sampan.builder.named_contexts import Named
 from sampan.builder.results import ImageState
 from sampan.engine.builds.buildkit.frontends.named_contexts import define_state
-from sampan.lib.dataclass import replace
 from sampan.oci import image_config
 from sampan.oci.platform import Platform
 from sampan.wire.buildkit.gateway import Ref, RefMap, Result

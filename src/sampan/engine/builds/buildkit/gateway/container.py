@@ -4,6 +4,9 @@ import asyncio
 from collections.abc import Sequence
 from pathlib import Path
 
+from msgspec import Struct
+from msgspec.structs import replace
+
 from sampan.builder.entitlements import check_step
 from sampan.builder.executor import ExecStep, HeldContainer, HeldProgram, OwnSettings
 from sampan.builder.llb.programs import is_insecure
@@ -11,13 +14,11 @@ from sampan.builder.lower.stage import DEFAULT_PATH
 from sampan.builder.secrets import ClientSecrets
 from sampan.builder.step_mounts import SecretMissing
 from sampan.errors import InvalidArgument
-from sampan.lib.dataclass import dataclass, replace
 from sampan.wire.buildkit.processes import InitMessage
 from sampan.wire.buildkit.protobuf import unpack_integers
 
 
-@dataclass(frozen=True, slots=True)
-class ClientContainer:
+class ClientContainer(Struct, frozen=True):
     """`step` has the settings that its programs share; `roots` are the paths of its mounts in the
     client's order, None for a tmpfs.
     """

@@ -14,6 +14,8 @@ from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import Any
 
+from msgspec.structs import replace
+
 from sampan.builder.entitlements import check_step
 from sampan.builder.executor import ExecStep, OwnSettings
 from sampan.builder.llb.programs import find_root, name_network, plan_mount, resolve_target
@@ -27,8 +29,8 @@ from sampan.engine.builds.buildkit.gateway.failed_steps import LeftSteps
 from sampan.engine.builds.buildkit.jobs import BuildJobs
 from sampan.engine.builds.buildkit.running import RunningBuild
 from sampan.errors import AlreadyExists, Conflict, NotFound
-from sampan.lib.dataclass import dataclass, replace
 from sampan.lib.ids import random_id
+from sampan.lib.structs import Collaborator
 from sampan.wire.buildkit.processes import NewContainerRequest
 
 _LIMIT = 64  # of one build
@@ -49,8 +51,7 @@ def _note_end(holding: "asyncio.Future[None]") -> None:
         log.debug("a client's container ended: %s", error)
 
 
-@dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class ClientContainers:
+class ClientContainers(Collaborator, kw_only=True):
     jobs: BuildJobs
 
     def keep_failures(self, build: RunningBuild) -> None:

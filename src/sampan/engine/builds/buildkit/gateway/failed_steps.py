@@ -10,6 +10,7 @@ Nothing is copied or synced for a failure: a snapshot becomes a layer when someb
 import asyncio
 
 import msgspec
+from msgspec import Struct
 
 from sampan.builder.dockerfile.run_mounts import MountKind, RunMount
 from sampan.builder.llb.programs import SHARING
@@ -17,7 +18,6 @@ from sampan.builder.ops.exec import FailedStep, Program, RunFailed
 from sampan.builder.results import ImageState, LeftState, require_state
 from sampan.engine.builds.builds import LEFT_LAYERS
 from sampan.lib.concurrency.workers import Workers
-from sampan.lib.dataclass import dataclass
 from sampan.lib.ids import random_id
 from sampan.oci.digest import ChainId
 from sampan.store.snapshots import SnapshotKey, Snapshotter
@@ -116,8 +116,7 @@ class LeftSteps:
             await self._workers.run(self._snapshots.remove, key)
 
 
-@dataclass(frozen=True, slots=True)
-class _Left:
+class _Left(Struct, frozen=True):
     """An active snapshot over `base`."""
 
     base: ImageState

@@ -13,6 +13,8 @@ from functools import cache, partial
 from pathlib import Path
 from typing import TypeVar
 
+from msgspec import Struct
+
 from sampan.builder.executor import HeldProgram
 from sampan.builder.files.trees import FileTree
 from sampan.builder.llb.lower import parse_llb_platform
@@ -46,7 +48,6 @@ from sampan.engine.builds.buildkit.worker import (
 )
 from sampan.errors import InvalidArgument, SampanError
 from sampan.lib.concurrency.workers import Workers
-from sampan.lib.dataclass import dataclass
 from sampan.lib.ids import random_id
 from sampan.oci import image_config
 from sampan.rpc.calls import CallFailed
@@ -137,8 +138,7 @@ def make_methods(bridge: Bridge, worker: WorkerFacts, reference: str = "") -> Ma
     return {f"{SERVICE}{name}": handler for name, handler in found.items()}
 
 
-@dataclass(frozen=True, slots=True)
-class _BuildCalls:
+class _BuildCalls(Struct, frozen=True):
     """The answers to calls about one build."""
 
     bridge: Bridge

@@ -7,11 +7,11 @@ refs by platform     containerimage.config/PLATFORM      an index
 from collections.abc import Callable, Mapping
 
 import msgspec
+from msgspec.structs import replace
 
 from sampan.builder.results import ImageState
 from sampan.engine.builds.buildkit.build_call import FrontendResult
 from sampan.errors import InvalidArgument
-from sampan.lib.dataclass import replace
 from sampan.oci.platform import Platform, parse_platform
 from sampan.wire.buildkit.gateway import Result
 

@@ -7,6 +7,8 @@ variables in them need all of it. What an ignore file excludes is never sent.
 
 from collections.abc import Mapping, Sequence
 
+from msgspec import Struct, field
+
 from sampan.builder.dockerfile import instructions as kinds
 from sampan.builder.dockerfile.ignore import IgnoreRules
 from sampan.builder.dockerfile.run_mounts import MountKind
@@ -21,13 +23,12 @@ from sampan.builder.named_contexts import is_same_name
 from sampan.engine.builds.buildkit.jobs import BuildJob
 from sampan.engine.builds.buildkit.session.filesync import PathChoice, fetch
 from sampan.errors import InvalidArgument
-from sampan.lib.dataclass import dataclass, field
+from sampan.lib.structs import Collaborator
 
 IGNORE_FILE = ".dockerignore"
 
 
-@dataclass(frozen=True, slots=True)
-class DockerfileText:
+class DockerfileText(Struct, frozen=True):
     """`ignore` is the text of `<name>.dockerignore`, None when there is no such file."""
 
     name: str
@@ -35,8 +36,7 @@ class DockerfileText:
     ignore: str | None
 
 
-@dataclass(frozen=True, slots=True)
-class ClientFiles:
+class ClientFiles(Struct, frozen=True):
     """Fetches files from the client for one job; they are removed when the job ends."""
 
     job: BuildJob
@@ -108,8 +108,7 @@ class ClientFiles:
         return job.stack.enter_context(tree)
 
 
-@dataclass(slots=True, eq=False, repr=False)
-class FetchedContext:
+class FetchedContext(Collaborator):
     """A client's directory, fetched when a step first needs it (ops.source.BuildContext).
 
     `only` are the paths that the Dockerfile names, None for all; `ignore` is None if the ignore

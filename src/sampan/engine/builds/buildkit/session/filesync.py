@@ -10,12 +10,12 @@ from pathlib import Path
 from urllib.parse import quote_plus
 
 import msgspec
+from msgspec import Struct
 
 from sampan.builder.files.context import ContextTree
 from sampan.builder.files.context_copies import ContextCopy
 from sampan.builder.files.incoming import IncomingContext
 from sampan.errors import Unsupported
-from sampan.lib.dataclass import dataclass
 from sampan.rpc.calls import GrpcCaller, Metadata
 from sampan.rpc.filesync import FileReceiver, OnProgress
 from sampan.wire.buildkit.session import (
@@ -27,8 +27,7 @@ from sampan.wire.buildkit.session import (
 )
 
 
-@dataclass(frozen=True, slots=True)
-class PathChoice:
+class PathChoice(Struct, frozen=True):
     """The part of a directory to fetch: `only` are paths, `without` and `within` patterns."""
 
     only: Sequence[str] = ()

@@ -7,10 +7,11 @@ we: the source with its digest        it: ...
 
 from collections.abc import Awaitable, Callable
 
+from msgspec.structs import replace
+
 from sampan.builder.git_url import GitUrl
 from sampan.engine.builds.source_policy import ImageFacts, SourceDenied
 from sampan.errors import Unsupported
-from sampan.lib.dataclass import replace
 from sampan.oci.platform import Platform, host_platform
 from sampan.oci.reference import Reference, parse_reference
 from sampan.rpc.calls import GrpcCaller, ask

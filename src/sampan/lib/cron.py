@@ -11,9 +11,10 @@ from collections.abc import Mapping
 from datetime import UTC, datetime, timedelta, tzinfo
 from zoneinfo import ZoneInfo
 
+from msgspec import Struct
+
 from sampan.errors import InvalidArgument
 from sampan.lib.concurrency.clock import NANOS
-from sampan.lib.dataclass import dataclass
 
 MINUTE_S = 60
 ALL_HOURS = frozenset(range(24))
@@ -43,8 +44,7 @@ class BadSchedule(InvalidArgument):
         super().__init__(f'invalid schedule "{text}": {why}')
 
 
-@dataclass(frozen=True, slots=True)
-class CronSchedule:
+class CronSchedule(Struct, frozen=True):
     """A parsed schedule. With `either`, a day fits by its number or its weekday (0 is Sunday)."""
 
     minutes: frozenset[int]

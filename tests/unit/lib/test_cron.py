@@ -8,7 +8,7 @@ import pytest
 
 from sampan.errors import InvalidArgument
 from sampan.lib.concurrency.clock import NANOS
-from sampan.swarm.schedules import parse_schedule
+from sampan.lib.cron import parse_schedule
 
 
 def following(text, zone, since, count):

@@ -1,0 +1,36 @@
+"""Additions to `msgspec.Struct`, which defines records faster than `dataclasses`."""
+
+from collections.abc import Mapping
+from typing import Any
+
+import msgspec
+from msgspec import Struct
+
+
+class Collaborator(Struct, eq=False):
+    """An object that does work with its fields. It equals only itself and never prints them."""
+
+    def __repr__(self) -> str:
+        return object.__repr__(self)
+
+
+class NotedDefault(Struct, frozen=True):
+    """A field's default (a value or a `msgspec.field`) with a note about that field."""
+
+    default: object
+    note: object
+
+
+class NoteCollector(msgspec.StructMeta):
+    """The metaclass of records whose defaults may be `NotedDefault`s."""
+
+    field_notes: Mapping[str, Any]  # by the fields' names
+
+    # Any: whatever a class statement holds.
+    def __new__(
+        cls, name: str, bases: tuple[type, ...], members: dict[str, Any], **options: Any
+    ) -> "NoteCollector":
+        noted = {key: each for key, each in members.items() if isinstance(each, NotedDefault)}
+        members |= {key: each.default for key, each in noted.items()}
+        members["field_notes"] = {key: each.note for key, each in noted.items()}
+        return super().__new__(cls, name, bases, members, **options)
