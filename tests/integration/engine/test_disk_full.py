@@ -6,7 +6,7 @@ import time
 
 import pytest
 
-from integration.bench.filling import archive_images
+from bench.speed.filling import archive_images
 from integration.engine.scenes import (
     SLEEPER,
     list_states,

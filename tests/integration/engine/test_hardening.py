@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
+from bench.reliability.outcome import count_descriptors
 from integration.engine.scenes import start_script
-from integration.reliability.outcome import count_descriptors
 
 pytestmark = pytest.mark.usefixtures("cleaned")
 

@@ -5,9 +5,9 @@ import subprocess
 
 import pytest
 
+from bench.reliability.power_cut import IS_POSSIBLE
 from integration.engine.scenes import start_page
 from integration.harness import read_page
-from integration.reliability.power_cut import IS_POSSIBLE
 
 
 @pytest.fixture

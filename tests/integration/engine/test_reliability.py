@@ -2,11 +2,11 @@
 
 import pytest
 
-from integration.reliability.full_disk import fills
-from integration.reliability.hub_load import hub_load
-from integration.reliability.kills import kills
-from integration.reliability.masses import masses
-from integration.reliability.power_cut import IS_POSSIBLE, cuts
+from bench.reliability.full_disk import fills
+from bench.reliability.hub_load import hub_load
+from bench.reliability.kills import kills
+from bench.reliability.masses import masses
+from bench.reliability.power_cut import IS_POSSIBLE, cuts
 
 pytestmark = pytest.mark.timeout(180)
 

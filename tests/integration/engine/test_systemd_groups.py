@@ -8,9 +8,9 @@ from pathlib import Path
 
 import pytest
 
+from bench.reliability.outcome import find_monitor
 from integration.harness import BUSYBOX, PATIENCE, eventually, running_engine
 from integration.killing import Progress, check_whole, held_commits, kill, wait_until
-from integration.reliability.outcome import find_monitor
 from integration.small_disk import FULL, MIB, SmallDisk, engine_on_small_disk
 from sampan.linux import scopes
 from sampan.linux.cgroups import CgroupLayout

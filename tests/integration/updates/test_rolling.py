@@ -7,8 +7,8 @@ from contextlib import closing
 
 import pytest
 
-from integration.reliability.outcome import eventually
-from integration.updates.rounds import Site, connect, fetch, kill_during_updates, update_under_load
+from bench.reliability.outcome import eventually
+from bench.reliability.updates import Site, connect, fetch, kill_during_updates, update_under_load
 
 DYING = """import os, runpy, sampan.compose.api
 sampan.compose.api.EngineApi.{} = lambda *_: os._exit(9)

@@ -9,11 +9,11 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from timeit import timeit
 
-from integration.bench.filling import archive_images
+from bench.reliability.outcome import find_monitor
+from bench.speed.filling import archive_images
 from integration.engine.scenes import SERVE, list_states, start_page, start_script
 from integration.harness import busybox_rootfs, eventually, read_page
 from integration.killing import check_whole
-from integration.reliability.outcome import find_monitor
 from integration.scripted_registry import ScriptedRegistry, layer_tar
 from turns import choose_by_turn
 

@@ -8,8 +8,8 @@ from datetime import datetime
 
 import pytest
 
+from bench.reliability.outcome import read_status
 from integration.engine.scenes import list_events, start_script
-from integration.reliability.outcome import read_status
 
 
 def run(engine, name, policy, *flags, script="exec sleep 1000"):

@@ -4,10 +4,10 @@ import shutil
 import subprocess
 import time
 
+from bench.reliability.undo import describe_tree, fill_tree
 from integration.engine.scenes import SLEEPER, refuse, write_project
 from integration.harness import BUSYBOX
 from integration.killing import check_whole, wait_until
-from integration.reliability.undo import describe_tree, fill_tree
 from integration.small_disk import MIB, engine_on_small_disk
 
 

@@ -4,10 +4,10 @@ import json
 
 import pytest
 
+from bench.reliability.undo import describe_tree, fill_tree, kill_undoing
 from integration.engine.scenes import list_events, list_states, list_volumes, refuse
 from integration.harness import BUSYBOX
 from integration.killing import wait_until
-from integration.reliability.undo import describe_tree, fill_tree, kill_undoing
 from integration.scripted_registry import layer_tar
 
 

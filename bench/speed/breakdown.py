@@ -23,8 +23,8 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from integration.bench.engines import own_place, sampan
-from integration.bench.turns import seconds
+from bench.speed.engines import own_place, sampan
+from bench.speed.turns import seconds
 from integration.harness import BUSYBOX, Engine, docker_cli
 
 SPAN = re.compile(r"span what='?(.+?)'? begin_s=([\d.]+) took_ms=([\d.]+)")

@@ -14,8 +14,8 @@ from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from timeit import timeit
 
+from bench.reliability.outcome import eventually, read_memory_kib
 from integration.harness import PATIENCE
-from integration.reliability.outcome import eventually, read_memory_kib
 
 log = logging.getLogger(__name__)
 

@@ -25,14 +25,14 @@ import time
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
-from integration.harness import busybox_rootfs
-from integration.reliability.outcome import (
+from bench.reliability.outcome import (
     Outcome,
     check_whole,
     eventually,
     run_clients,
     watch_engine,
 )
+from integration.harness import busybox_rootfs
 from programs import program
 from tarballs import make_tar
 

@@ -8,7 +8,7 @@ again everything works at once.
 import random
 from contextlib import suppress
 
-from integration.reliability.outcome import Outcome, check_log, check_whole
+from bench.reliability.outcome import Outcome, check_log, check_whole
 from integration.small_disk import FULL, MIB, SmallDisk, engine_on_small_disk
 
 ROOM = (0, 4096, 16_384, 65_536, 256 * 1024, MIB)  # what the disk has left when a work starts

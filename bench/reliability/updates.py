@@ -12,10 +12,10 @@ from collections import Counter
 from contextlib import closing, contextmanager
 from pathlib import Path
 
+from bench.reliability.outcome import Outcome, check_log, eventually
 from integration.harness import BUSYBOX, ROOT, SAMPAN, running_engine
-from integration.reliability.outcome import Outcome, check_log, eventually
 
-APP = Path(__file__).with_name("app.py")
+APP = Path(__file__).parents[2] / "tests/integration/updates/app.py"
 PYTHON = "/usr/bin/python3, -IS, /app.py"
 FOLDERS = [folder for folder in ("/usr", "/lib", "/lib64") if Path(folder).exists()]
 MOUNTS = ", ".join([f"{APP}:/app.py:ro", *(f"{folder}:{folder}:ro" for folder in FOLDERS)])

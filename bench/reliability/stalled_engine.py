@@ -9,8 +9,8 @@ from functools import partial
 from itertools import count as numbers
 from pathlib import Path
 
-from integration.reliability.outcome import Outcome, check_log, eventually, watch_engine
-from integration.reliability.stalls import (
+from bench.reliability.outcome import Outcome, check_log, eventually, watch_engine
+from bench.reliability.stalls import (
     WAIT_S,
     SilentServer,
     clients,

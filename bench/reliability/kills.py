@@ -22,7 +22,7 @@ import urllib.request
 from contextlib import suppress
 from itertools import count
 
-from integration.reliability.outcome import (
+from bench.reliability.outcome import (
     Outcome,
     check_log,
     count_descriptors,

@@ -18,12 +18,12 @@ from contextlib import AbstractContextManager, closing, contextmanager
 from pathlib import Path
 from typing import NamedTuple
 
-from integration.bench.driven import Driven, Figure
-from integration.bench.engines import PEERS
+from bench.speed.driven import Driven, Figure
+from bench.speed.engines import PEERS
 from integration.harness import BUSYBOX
 from programs import program
 
-sys.path.insert(0, str(Path(__file__).parents[1] / "registry"))
+sys.path.insert(0, str(Path(__file__).parents[2] / "tests/integration/registry"))
 from registry_parts import Server
 
 BOTH = ("dockerd", "podman")

@@ -12,7 +12,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from integration.bench import accounts
+from bench.speed import accounts
 from integration.harness import BUSYBOX, docker_cli
 
 _CREDENTIALS = struct.Struct("3i")  # pid, uid, gid of a socket's other end

@@ -18,14 +18,14 @@ import time
 from functools import partial
 from pathlib import Path
 
-from integration.hub.hubs import running_hub
-from integration.reliability.outcome import (
+from bench.reliability.outcome import (
     Outcome,
     check_log,
     count_descriptors,
     read_memory_kib,
     run_clients,
 )
+from integration.hub.hubs import running_hub
 from integration.scripted_registry import digest_of
 
 REPOSITORIES = [f"team/app{number}" for number in range(8)]

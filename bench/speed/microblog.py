@@ -19,8 +19,8 @@ from contextlib import ExitStack
 from dataclasses import dataclass, fields
 from pathlib import Path
 
-from integration.bench.engines import dockerd, own_place, sampan
-from integration.bench.turns import order, ratio, seconds
+from bench.speed.engines import dockerd, own_place, sampan
+from bench.speed.turns import order, ratio, seconds
 from integration.harness import ROOT, UnixConnection, docker_cli
 
 IMAGE = "microblog:bench"

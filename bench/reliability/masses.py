@@ -3,7 +3,7 @@
 from concurrent.futures import ThreadPoolExecutor
 from timeit import timeit
 
-from integration.reliability.outcome import (
+from bench.reliability.outcome import (
     Outcome,
     check_log,
     check_whole,

@@ -15,10 +15,10 @@ from contextlib import ExitStack
 from multiprocessing import get_context
 from pathlib import Path
 
-from integration.bench import accounts, engines
-from integration.bench.driven import Driven, Figure
-from integration.bench.turns import order
-from integration.bench.workloads import WORKLOADS, Workload
+from bench.speed import accounts, engines
+from bench.speed.driven import Driven, Figure
+from bench.speed.turns import order
+from bench.speed.workloads import WORKLOADS, Workload
 from integration.harness import BUSYBOX, SAMPAN, busybox_rootfs
 from programs import TOOLS
 

@@ -9,10 +9,10 @@ from contextlib import ExitStack, closing
 from functools import partial
 from pathlib import Path
 
+from bench.reliability.hub_load import MANIFEST, make_manifest
+from bench.reliability.outcome import Outcome, check_log
+from bench.reliability.stalls import SilentServer, clients, half_upload, play_stalls, request
 from integration.hub.hubs import running_hub
-from integration.reliability.hub_load import MANIFEST, make_manifest
-from integration.reliability.outcome import Outcome, check_log
-from integration.reliability.stalls import SilentServer, clients, half_upload, play_stalls, request
 from integration.scripted_registry import digest_of
 from unit.hub.running import PASSWORD
 

@@ -10,9 +10,9 @@ import threading
 import time
 from contextlib import suppress
 
+from bench.reliability.outcome import Outcome, check_log, watch_engine
 from integration.harness import BUSYBOX
 from integration.killing import kill
-from integration.reliability.outcome import Outcome, check_log, watch_engine
 
 REMOVALS = ("DELETE /containers/box?v=1", "DELETE /volumes/data", "DELETE /networks/net")
 STEPS = {

@@ -7,15 +7,15 @@ import subprocess
 import sys
 import time
 
-from integration.reliability.full_disk import fills
-from integration.reliability.hub_load import hub_load
-from integration.reliability.kills import kills
-from integration.reliability.masses import masses
-from integration.reliability.power_cut import cuts
-from integration.reliability.stalled_engine import stall_engine
-from integration.reliability.stalled_hub import stall_hub
-from integration.reliability.undo import kill_undoing
-from integration.updates.rounds import soak_kills, soak_updates
+from bench.reliability.full_disk import fills
+from bench.reliability.hub_load import hub_load
+from bench.reliability.kills import kills
+from bench.reliability.masses import masses
+from bench.reliability.power_cut import cuts
+from bench.reliability.stalled_engine import stall_engine
+from bench.reliability.stalled_hub import stall_hub
+from bench.reliability.undo import kill_undoing
+from bench.reliability.updates import soak_kills, soak_updates
 from sampan.linux import libc
 
 ROUNDS = {

@@ -22,8 +22,8 @@ from contextlib import ExitStack
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from integration.bench.engines import own_place, sampan
-from integration.bench.filling import Load, fill
+from bench.speed.engines import own_place, sampan
+from bench.speed.filling import Load, fill
 from integration.harness import BUSYBOX, Engine
 
 VERB_RATIO = 1.2
