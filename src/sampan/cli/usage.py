@@ -17,7 +17,7 @@ from sampan.cli.verbs import (
     list_summaries,
     read_row,
 )
-from sampan.lib.optionlines import format_option, lay_out_options
+from sampan.lib.text.optionlines import format_option, lay_out_options
 
 COMMON = "run exec ps build pull push images login logout version info"
 NOT_BUILT = {

@@ -50,7 +50,7 @@ from sampan.engine.containers.views.stats import Stats
 from sampan.engine.containers.views.top import Top
 from sampan.errors import InvalidArgument
 from sampan.lib.ids import ContainerId
-from sampan.lib.textfile import decode_text
+from sampan.lib.text.textfile import decode_text
 from sampan.logs.journal import JournalReader
 from sampan.runtime.additions import SpecAdditions
 from sampan.runtime.spec.seccomp import check_profile

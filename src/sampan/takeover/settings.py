@@ -15,7 +15,7 @@ from msgspec import Struct
 
 from sampan.errors import InvalidArgument
 from sampan.lib.atomicfile import write_atomic
-from sampan.lib.textfile import decode_object
+from sampan.lib.text.textfile import decode_object
 
 # Two engines can't share them, or they say how dockerd keeps its own.
 OWN = frozenset(

@@ -6,7 +6,7 @@ import os
 
 from sampan.cli.archive import reason
 from sampan.errors import InvalidArgument
-from sampan.lib.textfile import NotText, decode_text
+from sampan.lib.text.textfile import NotText, decode_text
 
 _BLANK = " \t"
 

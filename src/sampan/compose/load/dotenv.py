@@ -20,7 +20,7 @@ from sampan.compose.load.template import (
     substitute,
 )
 from sampan.errors import InvalidArgument
-from sampan.lib.latepattern import compile_late
+from sampan.lib.text.latepattern import compile_late
 
 _EXPORT = compile_late(r"export[ \t\v\f\r]+")
 _ESCAPE = compile_late(r'\\(?:[abcfnrtv$"\\]|0\d{0,3})')

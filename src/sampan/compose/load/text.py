@@ -7,7 +7,7 @@ passes them on, and so they stay here, as Python has them in the process's own e
 import codecs
 
 from sampan.errors import InvalidArgument
-from sampan.lib.textfile import NotText, decode_text
+from sampan.lib.text.textfile import NotText, decode_text
 
 _UTF_16 = (codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)
 

@@ -18,7 +18,7 @@ from contextlib import suppress
 from typing import Any
 
 from sampan.compose.load.failures import BadSyntax, Path, join_path
-from sampan.lib.yamlpackage import yaml
+from sampan.lib.text.yamlpackage import yaml
 
 MAX_NODES = 500_000
 MAX_DEPTH = 200

@@ -12,7 +12,7 @@ from sampan.daemon.configuration.dockerd_settings import FIXED, FIXED_BY_FLAG, R
 from sampan.daemon.configuration.settings import Setting, SettingKind
 from sampan.daemon.configuration.values import read_text
 from sampan.errors import InvalidArgument
-from sampan.lib.optionlines import format_option, lay_out_options
+from sampan.lib.text.optionlines import format_option, lay_out_options
 
 _KNOWN = (*SETTINGS, *(each.setting for each in FIXED))
 BY_FLAG = {setting.flag: setting for setting in _KNOWN if setting.flag}

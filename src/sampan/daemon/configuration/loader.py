@@ -19,7 +19,7 @@ from sampan.daemon.configuration.values import NotTextual, read_json
 from sampan.daemon.listeners import add_scheme
 from sampan.errors import InvalidArgument
 from sampan.lib import user_places
-from sampan.lib.textfile import decode_object
+from sampan.lib.text.textfile import decode_object
 
 _PATHS = ("config_file", "data_root", "exec_root", "pidfile")
 _BY_KEY = {setting.key: setting for setting in SETTINGS if setting.key}

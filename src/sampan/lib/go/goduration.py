@@ -2,7 +2,7 @@
 
 from collections.abc import Mapping
 
-from sampan.lib.latepattern import compile_late
+from sampan.lib.text.latepattern import compile_late
 
 NANOS = 1_000_000_000
 

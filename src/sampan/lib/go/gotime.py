@@ -8,7 +8,7 @@ import time
 from datetime import UTC, datetime, timedelta
 
 from sampan.lib.go.goduration import parse_duration_ns
-from sampan.lib.latepattern import compile_late
+from sampan.lib.text.latepattern import compile_late
 
 ZERO = "0001-01-01T00:00:00Z"
 NANOS = 1_000_000_000

@@ -29,7 +29,7 @@ from sampan.cli.flags import Flag, Flags, parse
 from sampan.cli.hints import Any, Mapping
 from sampan.errors import Unsupported
 from sampan.lib.jsontext import decode, encode_indented
-from sampan.lib.textfile import NotText, decode_text
+from sampan.lib.text.textfile import NotText, decode_text
 from sampan.oci.platform import host_platform
 
 COMPOSE_FILES = ("compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml")

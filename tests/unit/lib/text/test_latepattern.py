@@ -2,7 +2,7 @@
 
 import re
 
-from sampan.lib.latepattern import LatePattern, compile_late
+from sampan.lib.text.latepattern import LatePattern, compile_late
 
 
 def test_a_pattern_is_compiled_by_its_first_use(monkeypatch):

@@ -8,7 +8,7 @@ compiled here when it is first used.
 import re
 from typing import Any
 
-from sampan.lib.latepattern import LatePattern
+from sampan.lib.text.latepattern import LatePattern
 
 
 def _load() -> Any:
