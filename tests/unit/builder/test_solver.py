@@ -152,7 +152,7 @@ async def test_early_failure_is_told_to_who_asks():
 class LinkedOp(FakeOp):
     """Its layer is the same on every base; `gone`: it's removed before it is used."""
 
-    gone = False
+    gone: bool = False
 
     async def key(self, inputs):
         return replace(await super().key(inputs), apart="apart")
