@@ -31,10 +31,18 @@ class VirtualLoop(asyncio.SelectorEventLoop):
 
 
 class VirtualClock:
-    """The running loop's time as a sampan.lib.concurrency.clock.Clock."""
+    """The running loop's time as a sampan.lib.concurrency.clock.Clock.
+
+    A change of `ahead_ns` steps the time of day.
+    """
+
+    ahead_ns = 0
 
     def now_ns(self) -> int:
-        return START_NS + round(asyncio.get_running_loop().time() * NANOS)
+        return START_NS + self.ahead_ns + self.monotonic_ns()
+
+    def monotonic_ns(self) -> int:
+        return round(asyncio.get_running_loop().time() * NANOS)
 
     async def sleep(self, duration_ns: int) -> None:
         await asyncio.sleep(max(0, duration_ns) / NANOS)
