@@ -7,14 +7,18 @@ Files are copied, by shared blocks where the file system can (reflink): later wr
 stay there. They are never hard-linked to the source. Holes stay holes.
 
 A file counts as copied when size and time are the same and the source wasn't touched since the copy
-was finished. Symbolic links are never followed, also those that appear meanwhile.
+was finished. Symbolic links are never followed, also those that appear meanwhile. Only an
+entry that was removed or replaced during the pass is left out: any other error ends the pass.
 """
 
+import errno
 import fcntl
 import os
+import secrets
 import stat
+import time
 from collections.abc import Callable
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack
 from pathlib import Path
 
 from sampan.linux.beneath import open_beneath
@@ -29,7 +33,9 @@ _TICK_NS = 20_000_000  # the kernel's file times are as coarse as its clock tick
 _DIRECTORY = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC
 _READ = os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC
 _WRITE = os.O_RDWR | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW | os.O_CLOEXEC
-_PART = ".sampan-part"  # beside the file that it becomes
+_GONE = (errno.ENOENT, errno.ENOTDIR, errno.ELOOP)
+_STEP = 15  # names of 255 bytes that fit into the longest path that the kernel takes
+_LEASE_POLL_S = 0.02
 
 # What overlayfs notes about the layers below: true for one mount only, and it does without.
 _BOUND = frozenset(OVERLAY_XATTRS + name for name in ("origin", "impure", "nlink", "upper", "uuid"))
@@ -66,6 +72,7 @@ class TreeCopy:
         self._translation = translation
         self._progress = progress
         self._links: dict[tuple[int, int], str] = {}
+        self._part = f".{secrets.token_hex(8)}.sampan-part"  # beside the file that it becomes
         self._stack = ExitStack()
         self._source = self._open(source)
         self._target = self._open(target)
@@ -89,15 +96,9 @@ class TreeCopy:
     def _copy_folder(self, folder: str) -> list[str]:
         """Copy a folder's own entries, and return the names of its subfolders."""
         with ExitStack() as stack:
-            try:
-                source = open_beneath(self._source, folder, _DIRECTORY)
-            except OSError:
-                if folder:
-                    return []  # gone meanwhile: the next pass removes it
-                raise
-            stack.callback(os.close, source)
-            target = open_beneath(self._target, folder, _DIRECTORY)
-            stack.callback(os.close, target)
+            if (source := self._find_folder(stack, folder)) is None:
+                return []  # the next pass removes it
+            target = _open_folder(stack, self._target, folder)
             with os.scandir(source) as found:
                 names = {entry.name for entry in found}
             for name in set(os.listdir(target)) - names:  # noqa: PTH208 - of a descriptor
@@ -105,6 +106,15 @@ class TreeCopy:
             return [
                 name for name in sorted(names) if self._copy_entry(source, target, name, folder)
             ]
+
+    def _find_folder(self, stack: ExitStack, folder: str) -> int | None:
+        """Open a folder of the source; return None if it is gone meanwhile."""
+        try:
+            return _open_folder(stack, self._source, folder)
+        except OSError as error:
+            if not folder or error.errno not in _GONE:
+                raise
+            return None
 
     def _copy_entry(self, source: int, target: int, name: str, folder: str) -> bool:
         """Copy one entry, and return whether it is a folder, whose content is still to be
@@ -123,8 +133,7 @@ class TreeCopy:
             return True
         if facts.st_nlink > 1:
             first = self._links.setdefault((facts.st_dev, facts.st_ino), f"{folder}/{name}")
-            if first != f"{folder}/{name}":
-                self._link(first, target, name)
+            if first != f"{folder}/{name}" and self._link(first, target, name):
                 return False
         if present and _is_copied(facts, present):
             self._progress(facts.st_size)
@@ -132,33 +141,46 @@ class TreeCopy:
             self._replace(source, target, name, facts)
         return False
 
-    def _link(self, first: str, target: int, name: str) -> None:
-        """Make `name` a hard link to the already copied file `first`."""
+    def _link(self, first: str, target: int, name: str) -> bool:
+        """Make `name` a hard link to the copy of `first`; return whether that copy exists."""
         parent, _, base = first.rpartition("/")
-        folder = open_beneath(self._target, parent, _DIRECTORY)
-        try:
+        with ExitStack() as stack:
+            folder = _open_folder(stack, self._target, parent)
+            if _find_entry(folder, base) is None:  # the first name was removed meanwhile
+                return False
             remove_entry(target, name)
-            with suppress(FileNotFoundError):  # its first name went away meanwhile
-                os.link(base, name, src_dir_fd=folder, dst_dir_fd=target, follow_symlinks=False)
-        finally:
-            os.close(folder)
+            os.link(base, name, src_dir_fd=folder, dst_dir_fd=target, follow_symlinks=False)
+        return True
 
     def _replace(self, source: int, target: int, name: str, facts: os.stat_result) -> None:
         """Copy anything but a folder under a temporary name, then rename it."""
-        part = f"{name[:200]}{_PART}"
-        remove_entry(target, part)
         if stat.S_ISREG(facts.st_mode):
+            if (held := self._open_file(source, name)) is None:
+                return
             try:
-                held = os.open(name, _READ, dir_fd=source)
-            except OSError:
-                return  # gone or replaced meanwhile
-            try:
-                _copy_file(held, target, part, self._progress, self._translation)
+                _copy_file(held, target, self._part, self._progress, self._translation)
             finally:
                 os.close(held)
         else:
-            self._copy_special(source, name, target, part, facts)
-        os.rename(part, name, src_dir_fd=target, dst_dir_fd=target)
+            self._copy_special(source, name, target, self._part, facts)
+        os.rename(self._part, name, src_dir_fd=target, dst_dir_fd=target)
+
+    def _open_file(self, source: int, name: str) -> int | None:
+        """Open a file of the source; return None if it is gone or replaced meanwhile.
+
+        The first attempt asks the holder of a lease to give it up. The kernel takes the lease away
+        after /proc/sys/fs/lease-break-time.
+        """
+        while True:
+            try:
+                return os.open(name, _READ, dir_fd=source)
+            except BlockingIOError:
+                self._progress(0)
+                time.sleep(_LEASE_POLL_S)
+            except OSError as error:
+                if error.errno not in _GONE:
+                    raise
+                return None
 
     def _copy_special(
         self, source: int, name: str, target: int, part: str, facts: os.stat_result
@@ -178,14 +200,21 @@ class TreeCopy:
     def _finish_folder(self, folder: str) -> None:
         """Copy a folder's owner, mode, extended attributes and times."""
         with ExitStack() as stack:
-            try:
-                source = open_beneath(self._source, folder, _DIRECTORY)
-            except OSError:
-                return
-            stack.callback(os.close, source)
-            target = open_beneath(self._target, folder, _DIRECTORY)
-            stack.callback(os.close, target)
-            _copy_attributes(source, target, os.fstat(source), self._translation)
+            if (source := self._find_folder(stack, folder)) is not None:
+                target = _open_folder(stack, self._target, folder)
+                _copy_attributes(source, target, os.fstat(source), self._translation)
+
+
+def _open_folder(stack: ExitStack, root: int, path: str) -> int:
+    """Open a folder beneath `root` until the stack is closed, however long its path is."""
+    names = path.split("/")
+    held = open_beneath(root, "/".join(names[:_STEP]), _DIRECTORY)
+    stack.callback(os.close, held)
+    for start in range(_STEP, len(names), _STEP):
+        below = open_beneath(held, "/".join(names[start : start + _STEP]), _DIRECTORY)
+        os.dup2(below, held, inheritable=False)
+        os.close(below)
+    return held
 
 
 def remove_entry(folder: int, name: str) -> None:
@@ -239,7 +268,9 @@ def _copy_data(held: int, made: int, size: int, progress: Progress) -> None:
     while position < size:
         try:
             start = os.lseek(held, position, os.SEEK_DATA)
-        except OSError:
+        except OSError as error:
+            if error.errno != errno.ENXIO:
+                raise
             break  # the rest is a hole
         position = os.lseek(held, start, os.SEEK_HOLE)
         while start < position:

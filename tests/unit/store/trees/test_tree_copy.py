@@ -1,12 +1,17 @@
 """One tree made equal to another: what is copied, what is left, what is never shared."""
 
+import errno
 import os
 import stat
+import subprocess
+import sys
 import time
 
 import pytest
 
 from sampan.linux.idmap import IdMap, IdRange
+from sampan.store.removal import remove_tree
+from sampan.store.trees import tree_copy
 from sampan.store.trees.tree_copy import TreeCopy, translate_owners
 
 
@@ -132,3 +137,77 @@ def test_a_write_that_a_full_disk_cut_short_is_completed(source, target, monkeyp
     monkeypatch.setattr(os, "pwrite", lambda file, data, at: whole(file, data[:3], at))
     mirror(source, target)
     assert (target / "file").read_text() == "0123456789"
+
+
+LEASE = """
+import fcntl, signal
+signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGIO])
+file = open("leased", "r+")
+fcntl.fcntl(file, fcntl.F_SETLEASE, fcntl.F_WRLCK)
+print(flush=True)
+signal.sigwait([signal.SIGIO])
+"""
+
+
+def test_a_leased_file_is_copied_when_its_holder_gives_way(source, target):
+    (source / "leased").write_text("text")
+    with subprocess.Popen([sys.executable, "-c", LEASE], cwd=source, stdout=-1) as holder:
+        holder.stdout.readline()
+        mirror(source, target)
+    assert (target / "leased").read_text() == "text"
+
+
+def test_a_tree_beyond_the_longest_path_is_copied_whole(source, target):
+    nest = f"for n in $(seq 40); do mkdir {'d' * 255}; cd -P d*; ln $first file; done"
+    (source / "first").write_text("text")
+    subprocess.run(["bash", "-ec", f"first={source}/first; {nest}"], cwd=source, check=True)
+    mirror(source, target)
+    links = (target / "first").stat().st_nlink
+    for tree in (source, target):  # pytest's own removal fails at such paths
+        remove_tree(tree)
+    assert links == 41
+
+
+def test_the_longest_names_and_those_like_a_temporary_one_are_copied(source, target):
+    names = ["p" * 200 + ".sampan-part", "p" * 200 + "x", "я" * 125 + ".pdf"]
+    for name in names:
+        (source / name).write_text(name[-1])
+    mirror(source, target)
+    assert names_in(target) == names
+
+
+@pytest.mark.parametrize("step", ["open", "lseek", "open_beneath"])
+def test_an_error_of_the_disk_ends_the_copy(source, target, monkeypatch, step):
+    (source / "folder").mkdir()
+    (source / "folder/file").write_text("text")
+    module = tree_copy if step == "open_beneath" else os
+    real = getattr(module, step)
+
+    def fail(*arguments, **options):
+        if step == "lseek" or {"file", "/folder"} & set(arguments):
+            raise OSError(errno.EIO, "Input/output error")
+        return real(*arguments, **options)
+
+    monkeypatch.setattr(tree_copy, "_FICLONE", 0)
+    with monkeypatch.context() as patch:
+        patch.setattr(module, step, fail)
+        with pytest.raises(OSError, match="Input/output"):
+            mirror(source, target)
+
+
+def test_a_hard_link_is_copied_although_its_first_name_is_removed_meanwhile(
+    source, target, monkeypatch
+):
+    (source / "first").write_text("text")
+    os.link(source / "first", source / "second")
+    os.link(source / "first", source / "third")
+    real = os.open
+
+    def remove_first(name, *arguments, **options):
+        if name == "first":
+            (source / name).unlink()
+        return real(name, *arguments, **options)
+
+    monkeypatch.setattr(os, "open", remove_first)
+    mirror(source, target)
+    assert [(target / name).read_text() for name in names_in(target)] == ["text", "text"]
