@@ -102,6 +102,14 @@ class Context:
             )
         return self._config
 
+    def warn_of_labels(self, labels: dict[str, str], place: str) -> None:
+        """Warn of our labels where the engine's answer has no room for warnings."""
+        if labels:
+            from sampan.lib.labels import check_labels
+
+            for warning in check_labels(labels, place):
+                self.err(f"WARNING: {warning}\n")
+
     def confirm(self, warning: str) -> bool:
         """Print the warning, ask the user, and return whether the answer is y or Y."""
         self.out(f"{warning}\nAre you sure you want to continue? [y/N] ")

@@ -109,7 +109,7 @@ class LocalNetworks(Collaborator, kw_only=True):
             entry: msgspec.json.encode(one)
             for one in networks
             if one.scope == "local" and not one.predefined
-            if (entry := plan_entry(NETWORK, one.id, one))
+            if (entry := plan_entry(NETWORK, one.id, one, one.labels))
         }
         return self.trash.receiving(records) if self.trash else nullcontext(set())
 

@@ -122,7 +122,7 @@ class Volumes(Collaborator, kw_only=True):
         self.events.publish("volume", "destroy", name, {"driver": volume.driver})
 
     async def _discard(self, volume: LocalVolume) -> None:
-        entry = plan_entry(VOLUME, random_id(), volume, anonymous=volume.anonymous)
+        entry = plan_entry(VOLUME, random_id(), volume, volume.labels, anonymous=volume.anonymous)
         if self.trash is None or entry is None:
             await self.workers.run(self.store.remove, volume.name)
             return

@@ -1,11 +1,217 @@
-"""Labels by which our own settings travel through Docker's API, which has no fields for them.
+"""Our labels, by which settings travel through Docker's API: their names, places and values.
 
-Small on purpose: the command line imports it at every start of a container.
+A new label is a constant and a row in `KNOWN`. Its users look it up in `read_labels(...)`, or for a
+container in `Container.own_labels`, which leaves out the labels of the image. Both give keys and
+values in one spelling; a value that makes no sense stays as it is, and `check_labels` names it.
 """
 
+from collections.abc import Callable, Iterable, Mapping
+
+from sampan.errors import InvalidArgument
+from sampan.lib.go.goduration import UNITS_NS, format_duration, parse_duration_ns
+from sampan.lib.records import LightRecord
+from sampan.lib.text.latepattern import compile_late
+
+COMPOSE = "com.docker.compose."
+TASK_LABEL = "com.docker.swarm.task.id"
+
+PREFIX = "org.sampan."
 HEALTH_ON_FAILURE = "org.sampan.health-on-failure"
-UPDATE_SETTING = "org.sampan.update."  # and order, drain, timeout, monitor or share-volumes
 HEALTH_REACTIONS = ("none", "kill", "restart", "stop")
 UPDATE = "org.sampan.update"
+UPDATE_SETTING = "org.sampan.update."  # and a key of `x-sampan.update`
 UPDATE_WINDOW = "org.sampan.update-window"
 COOLDOWN = "org.sampan.cooldown"
+TRASH = "org.sampan.trash"
+BACKUP = "org.sampan.backup"
+BACKUP_DUMP = "org.sampan.backup.dump"
+BACKUP_TEST = "org.sampan.backup.test"
+BACKUP_TRIAL = "org.sampan.backup.trial"  # marks what the restore test has made
+
+CONTAINER, VOLUME, NETWORK, SERVICE = "container", "volume", "network", "service"
+TASK = "service's container"
+SWITCH = ("true", "false")
+WINDOW = compile_late(r"([01]?\d|2[0-3]):([0-5]\d)-([01]?\d|2[0-3]|24(?=:00)):([0-5]\d)")
+
+_SYNONYMS = {
+    **dict.fromkeys(("yes", "on", "1", "enabled"), "true"),
+    **dict.fromkeys(("no", "off", "0", "disabled"), "false"),
+    "postgresql": "postgres",
+    "mongo": "mongodb",
+}
+_SPANS_NS = {**UNITS_NS, "d": 24 * UNITS_NS["h"], "w": 7 * 24 * UNITS_NS["h"]}
+# A lone "M" stays as it is: it may mean months.
+_UNIT = compile_late(
+    r"(?i) *(ms|sec(?:ond)?s?|min(?:ute)?s?|h(?:ou)?rs?|days?|weeks?|[shdw]|(?-i:m)) *"
+)
+
+
+def tidy_span(text: str) -> str:
+    """Return a time such as "3 days" or "1h 30min" as Go writes it. Raises ValueError."""
+    short = _UNIT.sub(lambda unit: "ms" if unit[1].lower() == "ms" else unit[1][0].lower(), text)
+    span_ns = parse_duration_ns(short.replace("-", "?"), _SPANS_NS)
+    return text if short == text and not set(text) & set("dw") else format_duration(span_ns)
+
+
+def _tidy_window(text: str) -> str:
+    tidy = "".join(text.split()).replace("\N{EN DASH}", "-")
+    if tidy and (not WINDOW.fullmatch(tidy) or len(set(tidy.split("-"))) == 1):
+        raise ValueError(text)
+    return tidy
+
+
+def _check_pattern(text: str) -> str:
+    if len(text) < 3 or not text[0] == text[-1] == "/":
+        raise ValueError(text)
+    return text
+
+
+def _check_dump(text: str) -> str:
+    """Return a command or `sqlite:FILE`; a word that is nearly a preset is taken for a slip."""
+    if text.lower().startswith("sqlite:"):
+        return f"sqlite:{text[7:].strip()}"
+    if text.isalnum() and find_nearest(text, [*KNOWN[BACKUP_DUMP].words, "sqlite"], 0.8):
+        raise ValueError(text)
+    return text
+
+
+class KnownLabel(LightRecord, frozen=True):
+    """The objects on which a label counts, and its values: `words`, and those that `tidy` takes.
+
+    `tidy` returns a value in its right spelling or raises ValueError, and `form` describes such
+    values. A label that `restricts` access is refused where others get a warning.
+    """
+
+    places: tuple[str, ...]
+    words: tuple[str, ...] = ()
+    tidy: Callable[[str], str] | None = None
+    form: str = ""
+    restricts: bool = False
+
+
+_SPAN = KnownLabel((CONTAINER,), (), tidy_span, "a time such as 30s, 12h or 3d")
+_OF_SERVICE = KnownLabel((SERVICE,), tidy=str)  # swarm/service_labels.py refuses wrong values
+KNOWN: Mapping[str, KnownLabel] = {
+    HEALTH_ON_FAILURE: KnownLabel((CONTAINER, TASK), HEALTH_REACTIONS),
+    UPDATE: KnownLabel((CONTAINER,), ("digest", "minor", "patch"), _check_pattern, "/REGEX/"),
+    UPDATE_WINDOW: KnownLabel((CONTAINER,), (), _tidy_window, "a window such as 02:00-05:00"),
+    COOLDOWN: _SPAN,
+    f"{UPDATE_SETTING}order": KnownLabel((CONTAINER,), ("rolling", "stop-first")),
+    f"{UPDATE_SETTING}share-volumes": KnownLabel((CONTAINER,), SWITCH),
+    **{UPDATE_SETTING + key: _SPAN for key in ("drain", "timeout", "monitor")},
+    TRASH: KnownLabel((CONTAINER, VOLUME, NETWORK), SWITCH),
+    BACKUP: KnownLabel((CONTAINER, VOLUME), SWITCH),
+    BACKUP_DUMP: KnownLabel(
+        (CONTAINER,),
+        ("postgres", "mysql", "mariadb", "mongodb"),
+        _check_dump,
+        "sqlite:FILE, or a command",
+    ),
+    BACKUP_TEST: KnownLabel((CONTAINER,), SWITCH),
+    BACKUP_TRIAL: KnownLabel((CONTAINER, VOLUME, NETWORK), tidy=str),
+    **{f"{PREFIX}scale.{key}": _OF_SERVICE for key in ("min", "max", "cpu", "requests")},
+    **{f"{PREFIX}proxy-protocol.{key}": _OF_SERVICE for key in ("v1", "v2")},
+    **{PREFIX + key: _OF_SERVICE for key in ("keep-source", "schedule", "schedule.timezone")},
+    **{PREFIX + key: KnownLabel((SERVICE,), (), tidy_span) for key in ("rebalance", "scale.calm")},
+    f"{PREFIX}schedule.overlap": KnownLabel((SERVICE,), ("skip", "wait", "replace")),
+    f"{PREFIX}on-update": KnownLabel(("secret", "config"), tidy=str),
+    f"{PREFIX}send-volumes": KnownLabel(("node",), SWITCH),
+    f"{PREFIX}stand-in": KnownLabel(("image", CONTAINER), tidy=str),
+}
+
+
+def fold(word: str) -> str:
+    """Return a key or a word in lower case, with hyphens for underscores."""
+    return word.strip().lower().replace("_", "-")
+
+
+def read_labels(labels: Mapping[str, str] | None) -> dict[str, str]:
+    """Return the labels, with ours in their right spelling; a rightly spelt key wins."""
+    found = dict(labels or {})
+    for key in [key for key in found if "sampan" in key.lower()]:
+        if (right := fold(key)) in KNOWN:
+            text = found.pop(key)
+            if right == key or right not in (labels or ()):
+                found[right] = _tidy_value(KNOWN[right], text) or text
+    return found
+
+
+def _tidy_value(known: KnownLabel, text: str) -> str | None:
+    """Return a value in its right spelling; None if the label has no such value."""
+    for word in (fold(text), _SYNONYMS.get(fold(text))):
+        if word in known.words:
+            return word
+    try:
+        return known.tidy(text.strip()) if known.tidy else None
+    except ValueError:
+        return None
+
+
+def check_labels(labels: Mapping[str, str] | None, place: str) -> list[str]:
+    """Return a warning for each label that is meant for us but can't work on an object of `place`.
+
+    Raises InvalidArgument instead if that label, or the one nearest to it, restricts access.
+    """
+    warnings = []
+    for key, text in (labels or {}).items():
+        if (right := _guess_key(key)) is not None and (fault := _explain(key, text, right, place)):
+            if right and KNOWN[right].restricts:
+                raise InvalidArgument(f"label {fault}")
+            warnings.append(f"label {fault}")
+    return warnings
+
+
+def _guess_key(key: str) -> str | None:
+    """Return the known label that a key stands for; "" if none is near, None if it isn't ours."""
+    if (folded := fold(key)) in KNOWN:
+        return folded
+    parts = folded.split(".")
+    for count, part in enumerate(parts[:2], 1):
+        if 4 < len(part) < 8 and len(set(part) ^ set("sampan")) < 2:  # also a slip in our name
+            is_ours, names = folded.startswith(PREFIX), [one[len(PREFIX) :] for one in KNOWN]
+            near = find_nearest(".".join(parts[count:]), names, 0.6 if is_ours else 0.85)
+            return PREFIX + near if near else "" if is_ours else None
+    return None
+
+
+def _explain(key: str, text: str, right: str, place: str) -> str:
+    if fold(key) != right:
+        return f"{key} is unknown and has no effect" + (f": did you mean {right}?" if right else "")
+    known = KNOWN[right]
+    if place not in known.places:
+        how = " (--label; in a stack file under deploy: labels:)" if SERVICE in known.places else ""
+        return f"{key} has no effect on a {place}: give it to a {' or '.join(known.places)}{how}"
+    if _tidy_value(known, text) is not None or place == SERVICE:
+        return ""
+    near = find_nearest(text, known.words)
+    choices = ", ".join(filter(None, [*known.words, known.form]))
+    return f"{key}={text} is invalid: " + (f"did you mean {near}?" if near else f"use {choices}")
+
+
+def find_nearest(word: str, known: Iterable[str], likeness: float = 0.6) -> str:
+    """Return the known word that is most like `word`; "" if none is near."""
+    from difflib import get_close_matches  # only for mistakes
+
+    return "".join(get_close_matches(fold(word), list(known), 1, likeness))
+
+
+def drop_inherited(labels: Mapping[str, str], image: Mapping[str, str]) -> dict[str, str]:
+    """Return the labels without those of the image, where only their values tell them apart.
+
+    Compose also writes project and service into the images that it builds, so its labels stay if
+    one of them isn't the image's. A label that restricts access always stays.
+    """
+    own = {key for key, text in labels.items() if image.get(key) != text}
+    is_composed = any(key.startswith(COMPOSE) for key in own)
+    own |= {key for key in labels if is_composed and key.startswith(COMPOSE)}
+    own |= {key for key in labels if fold(key) in KNOWN and KNOWN[fold(key)].restricts}
+    return {key: text for key, text in labels.items() if key in own}
+
+
+def list_ignored(image: Mapping[str, str] | None, own: Mapping[str, str]) -> list[str]:
+    """Return a warning for each label of an image that would count if its container had it."""
+    return [
+        f"label {key} of the image has no effect: only a container's own labels count"
+        for key in read_labels(image)
+        if key in KNOWN and key not in own and "image" not in KNOWN[key].places
+    ]

@@ -11,15 +11,15 @@ from functools import lru_cache
 from msgspec.structs import replace
 
 from sampan.errors import InvalidArgument
+from sampan.lib import labels as table
 from sampan.lib.concurrency.clock import NANOS
 from sampan.lib.cron import CronSchedule, parse_schedule
 from sampan.lib.go.goduration import parse_duration_ns
-from sampan.lib.labels import HEALTH_ON_FAILURE
+from sampan.lib.labels import read_labels
 from sampan.swarm.orchestrator.policies import get_replicas, list_networks
 from sampan.swarm.orchestrator.scaling import Scaling
 from sampan.wire.services import PortConfig, ReplicatedMode, ServiceSpec
 
-PREFIX = "org.sampan."
 SCHEDULE = "org.sampan.schedule"
 TIMEZONE = "org.sampan.schedule.timezone"
 OVERLAP = "org.sampan.schedule.overlap"
@@ -31,16 +31,13 @@ CPU, CALM = "org.sampan.scale.cpu", "org.sampan.scale.calm"
 REQUESTS = "org.sampan.scale.requests"
 CALM_NS = 300 * NANOS
 SKIP, WAIT, REPLACE = "skip", "wait", "replace"
-KNOWN = frozenset(
-    {LEAST, MOST, CPU, REQUESTS, CALM, KEEP_SOURCE, SCHEDULE, TIMEZONE, OVERLAP, REBALANCE}
-    | set(PROXY_PROTOCOL.values())
-)
+KNOWN = frozenset(key for key, one in table.KNOWN.items() if table.SERVICE in one.places)
 FAMILIES = ("org.sampan.scale", "org.sampan.proxy", KEEP_SOURCE, SCHEDULE, REBALANCE)
 
 
 def get_schedule_text(spec: ServiceSpec) -> tuple[str, str]:
     """Return the schedule and its time zone as written; "" for a service without one."""
-    labels = spec.Labels or {}
+    labels = read_labels(spec.Labels)
     text = labels.get(SCHEDULE, "")
     return (text, labels.get(TIMEZONE, "")) if text else ("", "")
 
@@ -57,7 +54,7 @@ _parsed = lru_cache(maxsize=1000)(parse_schedule)
 
 def get_overlap(spec: ServiceSpec) -> str:
     """Return what to do if a job is due while its last run goes on: skip, wait or replace."""
-    return (spec.Labels or {}).get(OVERLAP) or SKIP
+    return read_labels(spec.Labels).get(OVERLAP) or SKIP
 
 
 def get_rebalance_ns(spec: ServiceSpec) -> int:
@@ -69,7 +66,7 @@ def get_rebalance_ns(spec: ServiceSpec) -> int:
 
 def _parse_pace_ns(spec: ServiceSpec) -> int:
     """Return the time between task moves from the service's rebalance label, or 0."""
-    text = (spec.Labels or {}).get(REBALANCE, "")
+    text = read_labels(spec.Labels).get(REBALANCE, "")
     return _parse_label_duration_ns(REBALANCE, text) if text else 0
 
 
@@ -81,7 +78,7 @@ def find_scaling(spec: ServiceSpec) -> Scaling | None:
 
 
 def _parse_scaling(spec: ServiceSpec) -> Scaling | None:
-    labels = spec.Labels or {}
+    labels = read_labels(spec.Labels)
     if not labels.keys() & {LEAST, MOST, CPU, REQUESTS, CALM}:
         return None
     if not labels.get(MOST) or not (labels.get(CPU) or labels.get(REQUESTS)):
@@ -143,7 +140,7 @@ def get_proxy_protocol(spec: ServiceSpec, port: PortConfig) -> int:
 
 def _list_label_ports(spec: ServiceSpec, label: str) -> frozenset[tuple[int, str]]:
     """Return the target ports that a label lists, like "80, 53/udp". Raises InvalidArgument."""
-    text = (spec.Labels or {}).get(label, "")
+    text = read_labels(spec.Labels).get(label, "")
     return _read_ports(label, text) if text else frozenset()
 
 
@@ -175,7 +172,8 @@ def _read_ports(label: str, text: str) -> frozenset[tuple[int, str]]:
 
 def check_labels(spec: ServiceSpec) -> None:
     """Raise InvalidArgument if one of these labels is malformed or doesn't fit the service."""
-    labels = spec.Labels or {}
+    labels = read_labels(spec.Labels)
+    list_label_warnings(spec)  # refuses a misspelt label that restricts access
     for key in labels:
         if key.startswith(FAMILIES) and key not in KNOWN:
             raise InvalidArgument(f"unknown label {key}: there are {', '.join(sorted(KNOWN))}")
@@ -196,21 +194,12 @@ def check_labels(spec: ServiceSpec) -> None:
 
 def list_label_warnings(spec: ServiceSpec) -> list[str]:
     """Return a warning for each `org.sampan.` label that has no effect where it stands."""
-    container, own = spec.TaskTemplate.ContainerSpec, spec.Labels or {}
-    inner = (container.Labels if container else None) or {}
-    found = [
-        f"label {key} is unknown and has no effect"
-        for key in {**own, **inner}
-        if key.startswith(PREFIX) and key not in {*KNOWN, HEALTH_ON_FAILURE}
-    ]
-    found += [
-        f"label {key} has no effect on containers: give it to the service (--label; in a stack "
-        "file under deploy: labels:)"
-        for key in inner
-        if key in KNOWN and key not in own
-    ]
-    if HEALTH_ON_FAILURE in own:
-        found.append(f"label {HEALTH_ON_FAILURE} has no effect on a service: it is for containers")
+    container = spec.TaskTemplate.ContainerSpec
+    inner, own = (container.Labels if container else None) or {}, spec.Labels or {}
+    found = table.check_labels(own, table.SERVICE)
+    found += table.check_labels(
+        {k: v for k, v in inner.items() if k not in KNOWN or k not in own}, table.TASK
+    )
     return [f"service {spec.Name}: {text}" for text in found]
 
 

@@ -24,6 +24,7 @@ from msgspec.structs import replace
 
 from sampan.errors import Conflict, Denied, NotFound
 from sampan.lib.go import gotime
+from sampan.lib.labels import read_labels
 from sampan.swarm.control.lookup import find
 from sampan.swarm.model import Node, Task, Volume, VolumeCopy, generate_id
 from sampan.swarm.orchestrator.tasks import is_on_node, is_wanted
@@ -230,7 +231,7 @@ class VolumePlaces:
         node, volume = tables.find(Node, node_id), tables.find_named(Volume, name)
         if node is None or (volume is not None and volume.node_id != node_id):
             raise Denied(f"volume {name} isn't on node {node_id}")
-        is_trusted = node.role == "manager" or (node.spec.Labels or {}).get(MAY_SEND) == "true"
+        is_trusted = node.role == "manager" or read_labels(node.spec.Labels).get(MAY_SEND) == "true"
         if volume is None and not is_trusted:
             raise Denied(
                 f"volume {name} doesn't move with a task, so a worker may send it only after this "

@@ -49,6 +49,8 @@ def run_create(context: Context, flags: Flags, words: list[str]) -> None:
         run_history_limit=flags.number("history"),
     )
 
+    context.warn_of_labels(spec.labels, "container")
+
     def create(_query: object) -> dict[str, str]:
         context.client.get(f"/images/{quote(words[1], '/:@')}/json")  # 404 asks for a pull
         call_jobs(context.client, "Create", jobs.NewJob(words[0], spec), Empty)

@@ -21,6 +21,7 @@ from sampan.compose.load.files import (
     find_project_files,
     normalise_name,
 )
+from sampan.compose.load.label_checks import list_label_warnings
 from sampan.compose.load.normalise import normalise
 from sampan.compose.load.selection import (
     apply_profiles,
@@ -104,7 +105,10 @@ def load_project(options: LoadOptions) -> Project:
         project,
         services={name: one for name, one in services.items() if one.triggers is None},
         jobs={name: one for name, one in services.items() if one.triggers is not None},
-        warnings=loaded.notes.warnings,
+        warnings=(
+            *loaded.notes.warnings,
+            *list_label_warnings(replace(project, services=services)),
+        ),
         version=loaded.notes.version,
     )
 

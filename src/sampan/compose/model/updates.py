@@ -12,7 +12,7 @@ from typing import Any
 from sampan.compose.model.model import ComposeService, Project
 from sampan.errors import InvalidArgument
 from sampan.lib.go.goduration import parse_duration_ns
-from sampan.lib.labels import UPDATE_SETTING
+from sampan.lib.labels import UPDATE_SETTING, fold, read_labels
 
 ORDER, ROLLING, RECREATE = "order", "rolling", "recreate"
 _SHARE = "share-volumes"
@@ -41,14 +41,16 @@ def make_update_labels(project: Project, service: ComposeService) -> dict[str, s
 
 
 def _read_level(extensions: Mapping[str, Any]) -> dict[str, str]:
-    own = extensions.get("x-sampan")
+    own = {fold(name): content for name, content in extensions.items()}.get("x-sampan")
     if not isinstance(own, Mapping):
         return {}
+    own = {fold(str(key)): value for key, value in own.items()}
     update = own.get("update", {})
     found = dict(update) if isinstance(update, Mapping) else {ORDER: update}
     if _SHARE in own:
         found[_SHARE] = own[_SHARE]
-    return {key: str(value).lower() for key, value in found.items()}
+    labels = read_labels({f"{UPDATE_SETTING}{key}": str(one).lower() for key, one in found.items()})
+    return {key.removeprefix(UPDATE_SETTING): text for key, text in labels.items()}
 
 
 def _find_fault(key: str, text: str) -> str:

@@ -23,6 +23,7 @@ from msgspec.structs import replace
 
 from sampan.lib.go import gotime
 from sampan.lib.ids import ContainerId
+from sampan.lib.labels import read_labels
 from sampan.network.endpoints import rename
 from sampan.network.model import PublishedPort, SandboxEndpoint
 from sampan.oci.digest import ChainId, Digest
@@ -182,6 +183,7 @@ class Container(Struct, frozen=True):
     driver: str = "overlay2"
     restart_count: int = 0
     asked_labels: tuple[str, ...] | None = None  # names; None: made when nobody kept them
+    own_config: ContainerConfig | None = None  # the creator's part of `config`, without labels
     request: CreateRequest | None = None  # kept only for automatic updates, which repeat it
     share: NetworkShare | None = None
     succession: Succession | None = None
@@ -198,7 +200,12 @@ class Container(Struct, frozen=True):
 
     @property
     def own_labels(self) -> Mapping[str, str]:
-        """The labels that the container's maker gave it, without those of its image."""
+        """The only labels that may steer the engine: the creator's, ours in one spelling."""
+        return read_labels(self.given_labels)
+
+    @property
+    def given_labels(self) -> Mapping[str, str]:
+        """The labels as the container's creator wrote them, without those of its image."""
         if self.asked_labels is None:
             return self.labels
         return {name: self.labels[name] for name in self.asked_labels}

@@ -44,7 +44,7 @@ class ProjectHistories(ContainerVerb, kw_only=True):
 
     def _forget_if_gone(self, project: str) -> None:
         if project in self._changes and not any(
-            one.labels.get(_PROJECT) == project for one in self.registry.list()
+            one.own_labels.get(_PROJECT) == project for one in self.registry.list()
         ):
             del self._changes[project]
             self.background.spawn(self._erase(project), what=f"forget the history of {project}")

@@ -27,12 +27,12 @@ from sampan.engine.containers.run.remove import RemovalInProgress, Remover
 from sampan.engine.containers.run.start import ContainerStarter
 from sampan.engine.containers.run.stop import Stopper
 from sampan.engine.containers.verb import ContainerVerb
-from sampan.engine.containers.views.listing import TASK_LABEL
 from sampan.engine.replacement.handover import ContainerHandover
 from sampan.engine.replacement.policy import ReplacePolicy, explain_stop_first, read_policy
 from sampan.engine.replacement.readiness import ReadinessWatch, count_sockets
 from sampan.errors import Conflict, NotFound, NotModified, SampanError, Unsupported
 from sampan.lib.ids import ContainerId, short
+from sampan.lib.labels import TASK_LABEL, read_labels
 from sampan.lib.log import fields
 from sampan.wire.containers import CreateRequest
 
@@ -113,7 +113,7 @@ class Replacer(ContainerVerb, kw_only=True):
     async def _replace(
         self, old: Container, request: CreateRequest, options: ReplaceOptions
     ) -> Container:
-        policy = read_policy(request.Labels or {})
+        policy = read_policy(read_labels(request.Labels))
         new, why = await self._create(old, request, policy, options)
         try:
             await options.listener("created", new, why)

@@ -10,6 +10,7 @@ import msgspec
 from sampan.errors import InvalidArgument
 from sampan.lib.go.goduration import parse_duration_ns
 from sampan.lib.go.gotime import NANOS
+from sampan.lib.labels import BACKUP_TRIAL, TASK_LABEL, TRASH, read_labels
 from sampan.lib.units import parse_size_bytes
 
 CONTAINER, VOLUME, NETWORK = "container", "volume", "network"
@@ -18,7 +19,7 @@ MOST_OF_A_KIND = 1000  # each entry costs the daemon's start a little
 _LOCAL_GAP_NS = 120 * NANOS  # `compose down` waits for containers between its removals
 _REMOTE_GAP_NS = 15 * NANOS
 _LEAST_RESERVE_BYTES, _MOST_RESERVE_BYTES = 256 << 20, 5 << 30
-_PASSING_LABELS = frozenset({"com.docker.swarm.task.id", "org.sampan.backup.trial"})
+_PASSING_LABELS = frozenset({TASK_LABEL, BACKUP_TRIAL})
 
 _client: ContextVar[str] = ContextVar("client", default="")
 
@@ -77,7 +78,7 @@ def removing_for(client: str) -> Iterator[None]:
 
 def find_client(labels: Mapping[str, str]) -> str:
     """Return the client that removes an object with these labels; "" if the removal is final."""
-    is_passing = labels.get("org.sampan.trash") == "false" or not _PASSING_LABELS.isdisjoint(labels)
+    is_passing = read_labels(labels).get(TRASH) == "false" or not _PASSING_LABELS.isdisjoint(labels)
     return "" if is_passing else _client.get()
 
 

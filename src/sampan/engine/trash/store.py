@@ -250,13 +250,13 @@ class Removable(Protocol):
     def name(self) -> str: ...
     @property
     def created_ns(self) -> int: ...
-    @property
-    def labels(self) -> Mapping[str, str]: ...
 
 
-def plan_entry(kind: str, identifier: str, removed: Removable, **more: Any) -> TrashEntry | None:
-    """Return the entry for an object that is removed now; None if its removal is final."""
-    if not (client := rules.find_client(removed.labels)):
+def plan_entry(
+    kind: str, identifier: str, removed: Removable, labels: Mapping[str, str], **more: Any
+) -> TrashEntry | None:
+    """Return the entry for an object that is removed now; None if its own `labels` forbid it."""
+    if not (client := rules.find_client(labels)):
         return None
     return TrashEntry(
         id=identifier,

@@ -28,11 +28,11 @@ from sampan.engine.containers.verb import ContainerVerb
 from sampan.errors import NotModified, SampanError
 from sampan.lib.go import gotime
 from sampan.lib.ids import ContainerId
+from sampan.lib.labels import COMPOSE
 from sampan.lib.log import fields
 
 log = logging.getLogger(__name__)
 
-COMPOSE = "com.docker.compose."  # labels
 SETTLE_NS = gotime.NANOS  # a client that restarts the sharers itself begins in this time
 VERDICT_NS = 60 * gotime.NANOS  # the owner's health may depend on its sharers
 LOOK_AGAIN_S = 0.2

@@ -13,12 +13,10 @@ from msgspec.structs import replace
 
 from sampan.errors import InvalidArgument
 from sampan.lib.go.goduration import UNITS_NS, parse_duration_ns
-from sampan.lib.labels import COOLDOWN, UPDATE, UPDATE_WINDOW
+from sampan.lib.labels import COOLDOWN, UPDATE, UPDATE_WINDOW, WINDOW, tidy_span
 from sampan.oci.digest import Digest
 
-_UNITS_NS = {**UNITS_NS, "d": 24 * UNITS_NS["h"], "w": 7 * 24 * UNITS_NS["h"]}
 _VERSION = re.compile(r"(v?)(\d+(?:\.\d+)*)([-_].*)?")
-_WINDOW = re.compile(r"([01]?\d|2[0-3]):([0-5]\d)-([01]?\d|2[0-3]|24(?=:00)):([0-5]\d)")
 _FIXED_NUMBERS = {"minor": 1, "patch": 2}
 
 
@@ -50,7 +48,7 @@ def parse_rule(labels: Mapping[str, str], tag: str, default_window: str) -> Upda
 def parse_span_ns(name: str, text: str) -> int:
     """Parse a duration that may have days and weeks. Raises InvalidArgument, naming `name`."""
     try:
-        return parse_duration_ns(text.replace("-", "?"), _UNITS_NS)
+        return parse_duration_ns(tidy_span(text))
     except ValueError:
         raise InvalidArgument(f"invalid {name} {text!r}: it is a time like 12h or 3d") from None
 
@@ -66,7 +64,7 @@ def is_open(window: str, minute: int) -> bool:
     """Return whether a minute of the day is in the window; "" is always. Raises InvalidArgument."""
     if not window:
         return True
-    match = _WINDOW.fullmatch(window)
+    match = WINDOW.fullmatch(window)
     start, end = (int(match[n]) * 60 + int(match[n + 1]) for n in (1, 3)) if match else (0, 0)
     if start == end:
         raise InvalidArgument(f"invalid update window {window!r}: it is like 02:00-05:00")

@@ -24,18 +24,17 @@ from msgspec.structs import replace
 from sampan.engine.containers.create.validate import parse_container_mode
 from sampan.engine.containers.record import Container
 from sampan.engine.containers.verb import ContainerVerb
-from sampan.engine.containers.views.listing import TASK_LABEL
 from sampan.engine.images.remote.pull import Puller
 from sampan.engine.images.tag import Tagger
 from sampan.engine.replacement.replacer import ReplaceFailed, ReplaceOptions, Replacer
 from sampan.engine.updates import rules
-from sampan.engine.updates.reconnect import COMPOSE, list_names
+from sampan.engine.updates.reconnect import list_names
 from sampan.engine.updates.releases import Releases, read_credentials
 from sampan.engine.updates.rules import Sighting, UpdateRule
 from sampan.errors import SampanError, Unsupported
 from sampan.lib.go import gotime
 from sampan.lib.ids import ContainerId, short
-from sampan.lib.labels import UPDATE
+from sampan.lib.labels import COMPOSE, TASK_LABEL, UPDATE
 from sampan.lib.log import fields
 from sampan.oci.digest import Digest
 from sampan.oci.platform import Platform
@@ -153,7 +152,7 @@ class ImageUpdater(ContainerVerb, kw_only=True):
         except SampanError as error:
             status = f"error: {error.message}"
         shown = f"{release.tag}@{short(release.digest.partition(':')[2])}" if release else ""
-        rule = container.labels[UPDATE]
+        rule = container.own_labels[UPDATE]
         return UpdateRow(container.name, container.image_name, rule, shown, status)
 
     def _explain_due(self, watched: _Watched) -> str:

@@ -128,7 +128,7 @@ def test_labels_that_mean_something_are_checked(manager, labels, why):
 @pytest.mark.parametrize(
     ("own", "inner", "why"),
     [
-        ({}, {"org.sampan.schedule": "@daily"}, "no effect on containers: give it to the service"),
+        ({}, {"org.sampan.schedule": "@daily"}, "service's container: give it to a service"),
         ({"org.sampan.cron": "@daily"}, {}, "label org.sampan.cron is unknown"),
         ({}, {"org.sampan.scale.most": "3"}, "label org.sampan.scale.most is unknown"),
         ({"org.sampan.health-on-failure": "kill"}, {}, "no effect on a service"),

@@ -81,7 +81,8 @@ def _converge_detached(
             members = apply.containers.members()
             wait_running(context.api, project, display, members, timeout_s)
     for warning in apply.warnings:
-        context.warn(warning)
+        if not any(one.endswith(warning) for one in project.warnings):
+            context.warn(warning)
     return 0
 
 

@@ -85,6 +85,7 @@ def run_network_create(context: Context, flags: Flags, names: list[str]) -> None
     for version in ("4", "6"):
         if flags.given(f"ipv{version}"):
             body[f"EnableIPv{version}"] = flags.on(f"ipv{version}")
+    context.warn_of_labels(flags.mapping("label"), "network")
     answer = context.client.post("/networks/create", body=body)
     if warning := answer.get("Warning"):
         context.err(f"WARNING: {warning}\n")

@@ -16,6 +16,7 @@ def run_volume_create(context: Context, flags: Flags, names: list[str]) -> None:
     }
     if names:
         body["Name"] = names[0]
+    context.warn_of_labels(flags.mapping("label"), "volume")
     context.out(context.client.post("/volumes/create", body=body)["Name"] + "\n")
 
 

@@ -32,12 +32,13 @@ from sampan.engine.containers.run.rootfs import RootFilesystems
 from sampan.engine.containers.spec.seccomp_choice import BUILTIN, UNCONFINED
 from sampan.engine.containers.spec.user_namespace import NO_REMAPPING, Remapping
 from sampan.engine.containers.verb import ContainerVerb
+from sampan.engine.definitions.own_settings import read_own_settings
 from sampan.engine.volumes import Volumes
 from sampan.errors import InvalidArgument, SystemFailed
 from sampan.lib.concurrency.cleanup import run_shielded
 from sampan.lib.go import gotime
 from sampan.lib.ids import ContainerId, random_id, short
-from sampan.lib.labels import UPDATE
+from sampan.lib.labels import CONTAINER, UPDATE, check_labels, list_ignored, read_labels
 from sampan.linux.beneath import resolve_beneath
 from sampan.logs import drivers
 from sampan.network.model import BRIDGE, HOST, NONE
@@ -129,7 +130,8 @@ class Creator(ContainerVerb, kw_only=True):
         warnings += self._check_host(container.host)
         if container.host.NetworkMode == HOST and container.host.PortBindings:
             warnings.append("Published ports are discarded when using host network mode")
-        warnings += foreign
+        warnings += [*foreign, *check_labels(container.given_labels, CONTAINER)]
+        warnings += list_ignored(image.spec.config.Labels, container.own_labels) if image else []
         return PlannedContainer(replace(container, name=wanted_name), plans, warnings)
 
     async def make_all(self, planned: Sequence[PlannedContainer]) -> Sequence[CreatedContainer]:
@@ -157,11 +159,11 @@ class Creator(ContainerVerb, kw_only=True):
     ) -> tuple[Container, list[MountPlan]]:
         """Build the container's record, and plan its mounts and networks."""
         host = resolve.complete_host(resolve.read_host_settings(request), self.defaults)
+        base = image.spec.config if image else ImageRunConfig()
         config = resolve.merge_config(
-            request,
-            image.spec.config if image else ImageRunConfig(),
-            hostname=self._choose_hostname(identifier, host),
+            request, base, hostname=self._choose_hostname(identifier, host)
         )
+        own = read_own_settings(request, base)
         host = self._pin_namespaces(host)
         plans = plan_mounts(config, host, self._get_mounts)
         endpoints = request.NetworkingConfig.EndpointsConfig or {}
@@ -178,8 +180,9 @@ class Creator(ContainerVerb, kw_only=True):
             networks=networks,
             links=self._resolve_links(host),
             log_path=self._choose_log_path(identifier, host),
-            asked_labels=tuple(request.Labels or ()),
-            request=request if UPDATE in (request.Labels or ()) else None,
+            asked_labels=tuple(own.Labels or ()),
+            own_config=replace(own, Labels=None),
+            request=request if UPDATE in read_labels(own.Labels) else None,
         )
         return container, plans
 

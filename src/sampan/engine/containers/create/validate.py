@@ -10,7 +10,13 @@ from ipaddress import ip_address
 
 from sampan.engine.containers.create.ports import list_port_requests
 from sampan.errors import InvalidArgument
-from sampan.lib.labels import HEALTH_ON_FAILURE, HEALTH_REACTIONS
+from sampan.lib.labels import (
+    CONTAINER,
+    HEALTH_ON_FAILURE,
+    HEALTH_REACTIONS,
+    check_labels,
+    read_labels,
+)
 from sampan.runtime import restart
 from sampan.runtime.signals import parse_signal
 from sampan.wire.containers import (
@@ -68,7 +74,8 @@ def check_config(config: ContainerConfig) -> None:
     if config.MacAddress:
         check_mac(config.MacAddress)
     check_health(config.Healthcheck)
-    reaction = (config.Labels or {}).get(HEALTH_ON_FAILURE, "none")
+    check_labels(config.Labels, CONTAINER)
+    reaction = read_labels(config.Labels).get(HEALTH_ON_FAILURE, "none")
     if reaction not in HEALTH_REACTIONS:
         known = ", ".join(HEALTH_REACTIONS)
         raise InvalidArgument(f"invalid label {HEALTH_ON_FAILURE}={reaction}: must be of {known}")

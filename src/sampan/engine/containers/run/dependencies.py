@@ -9,10 +9,10 @@ from collections.abc import Callable, Collection, Iterator, Sequence
 from sampan.engine.containers.create.validate import parse_container_mode
 from sampan.engine.containers.record import Container
 from sampan.lib.ids import ContainerId
+from sampan.lib.labels import COMPOSE
 from sampan.network.model import BRIDGE
 
 Find = Callable[[str], Container | None]
-_COMPOSE = "com.docker.compose."  # labels
 
 
 def list_owners(container: Container, find: Find) -> Iterator[Container]:
@@ -67,12 +67,12 @@ def map_dependencies(
     """Map each container to those that it uses, by namespaces, links or Compose's `depends_on`."""
     services: defaultdict[tuple[str, str], set[ContainerId]] = defaultdict(set)
     for one in containers:
-        if name := one.labels.get(f"{_COMPOSE}service"):
-            services[one.labels.get(f"{_COMPOSE}project", ""), name].add(one.id)
+        if name := one.own_labels.get(f"{COMPOSE}service"):
+            services[one.own_labels.get(f"{COMPOSE}project", ""), name].add(one.id)
     uses: dict[ContainerId, set[ContainerId]] = {}
     for one in containers:
-        project = one.labels.get(f"{_COMPOSE}project", "")
-        entries = one.labels.get(f"{_COMPOSE}depends_on", "").split(",")
+        project = one.own_labels.get(f"{COMPOSE}project", "")
+        entries = one.own_labels.get(f"{COMPOSE}depends_on", "").split(",")
         named = (services[project, entry.partition(":")[0]] for entry in entries)
         uses[one.id] = {owner.id for owner in list_owners(one, find)}.union(*named) - {one.id}
     return uses

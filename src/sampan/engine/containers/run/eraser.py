@@ -109,4 +109,6 @@ def _plan_entry(container: Container) -> TrashEntry | None:
     if container.auto_remove:
         return None
     images = {container.image_id, *(point.image_id for point in container.mounts)} - {""}
-    return plan_entry(CONTAINER, container.id, container, images=tuple(images))
+    return plan_entry(
+        CONTAINER, container.id, container, container.own_labels, images=tuple(images)
+    )

@@ -17,13 +17,13 @@ from sampan.engine.containers.views.rows import ContainerRow, summarise_row
 from sampan.engine.images.platforms import find_manifest
 from sampan.errors import InvalidArgument, NotFound
 from sampan.lib.go import gotime
+from sampan.lib.labels import COMPOSE, TASK_LABEL
 from sampan.oci.digest import Digest
 from sampan.store.images import ImageStore
 from sampan.wire.container_views import ContainerSummary
 from sampan.wire.filters import Filters, InvalidFilter
 from sampan.wire.images import OciDescriptor
 
-TASK_LABEL = "com.docker.swarm.task.id"
 _CHOICES = {
     "status": ("created", "running", "paused", "restarting", "removing", "exited", "dead"),
     "health": ("none", "starting", "healthy", "unhealthy"),
@@ -131,8 +131,11 @@ class Lister(ContainerVerb, kw_only=True):
     async def _compile(self, key: str, filters: Filters) -> Test:
         """Return the test of one filter; its values are alternatives, but all labels must hold."""
         values = filters.get(key)
-        if key == "label":
-            return lambda one: filters.match_labels(one.labels)
+        if key == "label":  # Compose would remove a container whose image names its project
+            own = {text.partition("=")[0] for text in values if text.startswith(COMPOSE)}
+            return lambda one: (
+                filters.match_labels(one.labels) and (not own or own <= one.given_labels.keys())
+            )
         if key == "annotation":
             return lambda one: filters.match_labels(one.host.Annotations or {}, key=key)
         if key == "ancestor":

@@ -1,0 +1,1 @@
+"""Definitions: what users asked for, in a form from which this or another engine makes it again."""

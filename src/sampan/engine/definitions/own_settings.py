@@ -1,0 +1,64 @@
+"""Tell the settings that a container's creator gave from those of its image. Pure.
+
+`inspect` shows both merged, and panels send that back to recreate a container. Taken as the
+creator's, the image's command would outlive its updates, and its labels would steer the engine.
+"""
+
+import re
+from typing import TypeVar
+
+from msgspec.structs import replace
+
+from sampan.lib.labels import drop_inherited
+from sampan.oci.image_config import ImageRunConfig
+from sampan.wire.containers import ContainerConfig, HealthConfig
+
+Settings = TypeVar("Settings", bound=ContainerConfig)
+Value = TypeVar("Value")
+
+_SHORT_ID = re.compile("[0-9a-f]{12}")
+
+
+def read_own_settings(request: ContainerConfig, image: ImageRunConfig) -> ContainerConfig:
+    """Return a request's `Config`; if it was copied from `inspect`, without the image's part.
+
+    A copy is known by the image's PATH, or by a container's short id as the host name.
+    """
+    own = ContainerConfig(
+        **{key: getattr(request, key) for key in ContainerConfig.__struct_fields__}
+    )
+    has_path = any(one.startswith("PATH=") and one in (own.Env or ()) for one in image.Env or ())
+    return subtract_image(own, image) if has_path or _SHORT_ID.fullmatch(own.Hostname) else own
+
+
+def subtract_image(merged: Settings, image: ImageRunConfig) -> Settings:
+    """Return the least settings that give `merged` again with this image."""
+    entrypoint, command = merged.Entrypoint, merged.Cmd
+    if (entrypoint or []) == (image.Entrypoint or []) and (command or not image.Cmd):
+        entrypoint, command = None, _differ(command, image.Cmd)
+    elif entrypoint is None:  # an own entrypoint also hides the image's command
+        entrypoint = [""]
+    health = merged.Healthcheck
+    if health and image.Healthcheck:
+        names = HealthConfig.__struct_fields__
+        differing = (n for n in names if getattr(health, n) != getattr(image.Healthcheck, n))
+        health = _differ(HealthConfig(**{n: getattr(health, n) for n in differing}), HealthConfig())
+    ports, volumes = merged.ExposedPorts or {}, merged.Volumes or {}
+    return replace(
+        merged,
+        User=_differ(merged.User, image.User) or "",
+        Env=[one for one in merged.Env or () if one not in (image.Env or ())] or None,
+        Entrypoint=entrypoint,
+        Cmd=command,
+        ExposedPorts={key: {} for key in ports if key not in (image.ExposedPorts or ())} or None,
+        Volumes={key: {} for key in volumes if key not in (image.Volumes or ())} or None,
+        Labels=drop_inherited(merged.Labels or {}, image.Labels or {}),
+        WorkingDir=_differ(merged.WorkingDir, image.WorkingDir) or "",
+        StopSignal=_differ(merged.StopSignal, image.StopSignal) or "",
+        Shell=_differ(merged.Shell, image.Shell),
+        Healthcheck=health,
+    )
+
+
+def _differ(value: Value, inherited: Value) -> Value | None:
+    return None if value == inherited else value
