@@ -22,9 +22,11 @@ UPDATE = "org.sampan.update"
 UPDATE_SETTING = "org.sampan.update."  # and a key of `x-sampan.update`
 UPDATE_WINDOW = "org.sampan.update-window"
 COOLDOWN = "org.sampan.cooldown"
+ALERTS = "org.sampan.alerts"
 TRASH = "org.sampan.trash"
 BACKUP = "org.sampan.backup"
 BACKUP_DUMP = "org.sampan.backup.dump"
+BACKUP_EXCLUDE = "org.sampan.backup.exclude"
 BACKUP_TEST = "org.sampan.backup.test"
 BACKUP_TRIAL = "org.sampan.backup.trial"  # marks what the restore test has made
 
@@ -66,6 +68,13 @@ def _check_pattern(text: str) -> str:
     return text
 
 
+def _tidy_paths(text: str) -> str:
+    paths = [path.strip() for path in text.split(",") if path.strip()]
+    if not all(path.startswith("/") for path in paths):
+        raise ValueError(text)
+    return ",".join(paths)
+
+
 def _check_dump(text: str) -> str:
     """Return a command or `sqlite:FILE`; a word that is nearly a preset is taken for a slip."""
     if text.lower().startswith("sqlite:"):
@@ -99,6 +108,7 @@ KNOWN: Mapping[str, KnownLabel] = {
     f"{UPDATE_SETTING}order": KnownLabel((CONTAINER,), ("rolling", "stop-first")),
     f"{UPDATE_SETTING}share-volumes": KnownLabel((CONTAINER,), SWITCH),
     **{UPDATE_SETTING + key: _SPAN for key in ("drain", "timeout", "monitor")},
+    ALERTS: KnownLabel((CONTAINER, TASK, SERVICE), SWITCH),
     TRASH: KnownLabel((CONTAINER, VOLUME, NETWORK), SWITCH),
     BACKUP: KnownLabel((CONTAINER, VOLUME), SWITCH),
     BACKUP_DUMP: KnownLabel(
@@ -107,6 +117,7 @@ KNOWN: Mapping[str, KnownLabel] = {
         _check_dump,
         "sqlite:FILE, or a command",
     ),
+    BACKUP_EXCLUDE: KnownLabel((CONTAINER,), (), _tidy_paths, "absolute paths with commas"),
     BACKUP_TEST: KnownLabel((CONTAINER,), SWITCH),
     BACKUP_TRIAL: KnownLabel((CONTAINER, VOLUME, NETWORK), tidy=str),
     **{f"{PREFIX}scale.{key}": _OF_SERVICE for key in ("min", "max", "cpu", "requests")},
@@ -181,7 +192,7 @@ def _explain(key: str, text: str, right: str, place: str) -> str:
     if place not in known.places:
         how = " (--label; in a stack file under deploy: labels:)" if SERVICE in known.places else ""
         return f"{key} has no effect on a {place}: give it to a {' or '.join(known.places)}{how}"
-    if _tidy_value(known, text) is not None or place == SERVICE:
+    if _tidy_value(known, text) is not None or known.places == (SERVICE,):
         return ""
     near = find_nearest(text, known.words)
     choices = ", ".join(filter(None, [*known.words, known.form]))

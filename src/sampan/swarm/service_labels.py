@@ -31,7 +31,7 @@ CPU, CALM = "org.sampan.scale.cpu", "org.sampan.scale.calm"
 REQUESTS = "org.sampan.scale.requests"
 CALM_NS = 300 * NANOS
 SKIP, WAIT, REPLACE = "skip", "wait", "replace"
-KNOWN = frozenset(key for key, one in table.KNOWN.items() if table.SERVICE in one.places)
+KNOWN = frozenset(key for key, one in table.KNOWN.items() if one.places == (table.SERVICE,))
 FAMILIES = ("org.sampan.scale", "org.sampan.proxy", KEEP_SOURCE, SCHEDULE, REBALANCE)
 
 

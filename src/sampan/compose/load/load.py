@@ -21,7 +21,6 @@ from sampan.compose.load.files import (
     find_project_files,
     normalise_name,
 )
-from sampan.compose.load.label_checks import list_label_warnings
 from sampan.compose.load.normalise import normalise
 from sampan.compose.load.selection import (
     apply_profiles,
@@ -31,6 +30,7 @@ from sampan.compose.load.selection import (
 )
 from sampan.compose.load.template import substitute
 from sampan.compose.load.trees import Notes, TreeLoader, TreeOptions
+from sampan.compose.model.label_checks import list_label_warnings
 from sampan.compose.model.model import (
     ComposeNetwork,
     ComposeService,
