@@ -2,16 +2,24 @@
 
 Events are facts about committed changes: whoever changes something publishes after its commit
 point. Types, actions and attributes are those of the Engine API (events since API 1.22).
+
+This is also the recorder's only inlet. It gets every event, and *notes*, which no client sees:
+facts that Docker has no event for, and the problems that other parts open and close.
 """
 
 from collections import deque
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
+from typing import TYPE_CHECKING
 
 from msgspec import Struct, field
 
+from sampan.engine.causes import Cause, find_cause
 from sampan.lib.concurrency.broadcast import Broadcaster, Subscription
 from sampan.lib.go import gotime
+
+if TYPE_CHECKING:
+    from sampan.engine.containers.record import Container
 
 KEPT = 1024  # dockerd keeps 256; clients ask with `since` for at least those
 
@@ -25,6 +33,22 @@ class EngineEvent(Struct, frozen=True):
     attributes: Mapping[str, str] = field(default_factory=dict)
     scope: str = "local"
     time_ns: int = field(default_factory=gotime.now_ns)
+    cause: Cause = field(default_factory=find_cause)
+    number: int = 0  # counts the published events of this daemon from 1; 0 for a note
+
+
+class EventNote(Struct, frozen=True):
+    """An event or a note for the recorder, with the container's record of that moment."""
+
+    event: EngineEvent
+    container: "Container | None" = None
+
+
+class Advice(Struct, frozen=True):
+    """A line of `sampan status` that is no problem: a sentence, and the command that helps."""
+
+    text: str
+    command: str = ""
 
 
 class EventLog:
@@ -37,6 +61,8 @@ class EventLog:
         self.is_closed = False
         self.observers: list[Callable[[EngineEvent], None]] = []  # the engine's own; lose nothing
         self.hidden: set[str] = set()  # containers whose events are dropped
+        self.on_note: Callable[[EventNote], object] = lambda _: None  # the recorder's
+        self.advisers: list[Callable[[], Awaitable[Sequence[Advice]]]] = []  # asked by `status`
 
     def publish(
         self,
@@ -47,17 +73,41 @@ class EventLog:
         *,
         scope: str = "local",
         time_ns: int = 0,
+        container: "Container | None" = None,
     ) -> None:
         """Record an event and pass it to all readers; `time_ns` 0 means now."""
         if self.hidden and self.hidden & {actor_id, (attributes or {}).get("container")}:
             return
         moment = time_ns or gotime.now_ns()
-        event = EngineEvent(kind, action, actor_id, dict(attributes or {}), scope, moment)
-        self._history.append(event)
         self.published += 1
+        facts = dict(attributes or {})
+        event = EngineEvent(kind, action, actor_id, facts, scope, moment, number=self.published)
+        self._history.append(event)
+        self.on_note(EventNote(event, container))
         self._live.publish(event)
         for observer in self.observers:
             observer(event)
+
+    def note(
+        self, kind: str, action: str, actor_id: str, about: "Container | None" = None, **facts: str
+    ) -> None:
+        """Tell the recorder a fact that is no event, also of a hidden container."""
+        self.on_note(EventNote(EngineEvent(kind, action, actor_id, facts), about))
+
+    def open_problem(self, subject: str, what: str, detail: str, command: str) -> None:
+        """Alert the owner once, and list the problem in `status` until `close_problem`.
+
+        The line reads: `subject` `what` at 03:12: `detail`. A subject has a space, so that it is no
+        container's name: "certificate shop.example.com", "failed to renew". Idempotent.
+        """
+        self.note("problem", "open", subject, what=what, detail=detail, command=command)
+
+    def close_problem(self, subject: str, what: str) -> None:
+        """End the subject's problem, if it has one: `what` is like "was renewed".
+
+        Problems outlive the daemon, so call this whenever the subject is found well or gone.
+        """
+        self.note("problem", "close", subject, what=what)
 
     @property
     def listeners(self) -> int:

@@ -22,6 +22,7 @@ from aiohttp.abc import AbstractStreamWriter
 from aiohttp.http_parser import RawRequestMessage
 from aiohttp.streams import StreamReader
 
+from sampan.engine.causes import serving
 from sampan.errors import SampanError, Unavailable
 from sampan.lib.spans import span
 from sampan.server.call import BODY_LIMIT_BYTES, EngineCall
@@ -158,7 +159,10 @@ class ApiServer:
         """Answer a request: turn failures into error responses, and add the engine's headers."""
         connection = cast("ClientConnection", request.protocol)
         try:
-            with span(f"{request.method} {request.rel_url.raw_path}"):
+            with (
+                span(f"{request.method} {request.rel_url.raw_path}"),
+                serving(connection.find_cause),
+            ):
                 response = await self._answer(request)
         except ConnectionError:
             connection.force_close()

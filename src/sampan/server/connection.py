@@ -18,11 +18,13 @@ import socket
 import struct
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
+from pathlib import Path
 from typing import Any, cast
 
 from aiohttp import web
 from aiohttp.http import HttpProcessingError
 
+from sampan.engine.causes import Cause
 from sampan.lib.log import fields
 from sampan.server.gate import UpgradeGate
 
@@ -30,6 +32,7 @@ log = logging.getLogger(__name__)
 
 KEPT_LIMIT_BYTES = 256 << 10  # bytes ahead of our answer at which the client is paused
 _SEND_BUFFER = socket.SOL_SOCKET, socket.SO_SNDBUF
+_NO_LOGIN = 2**32 - 1
 
 
 class Hangups:
@@ -91,6 +94,7 @@ class ClientConnection(web.RequestHandler):
         self._unsent_bytes = 0
         self._saw_eof = False
         self._asked = False
+        self._cause: Cause | None = None
 
     @property
     def upgrading(self) -> bool:
@@ -109,11 +113,29 @@ class ClientConnection(web.RequestHandler):
         peer = self._socket.get_extra_info("peername")
         if isinstance(peer, tuple):
             return str(peer[0])
-        with suppress(OSError):  # it has left
+        process = self._find_process()
+        return f"pid:{process[0]}" if process else "unknown"
+
+    def find_cause(self) -> Cause:
+        """Return the client as the cause of events: its user and program, or its address."""
+        if self._cause is None:
+            peer = self._socket.get_extra_info("peername")
+            if isinstance(peer, tuple):
+                subject = (self._socket.get_extra_info("peercert") or {}).get("subject", ())
+                name = dict(pair for part in subject for pair in part).get("commonName", "")
+                self._cause = Cause(address=str(peer[0]), certificate=name)
+            else:
+                process = self._find_process()
+                self._cause = _identify_process(*process) if process else Cause()
+        return self._cause
+
+    def _find_process(self) -> tuple[int, int] | None:
+        """Return the pid and uid at the other end of a unix socket; None once it is closed."""
+        with suppress(OSError):
             own = self._socket.get_extra_info("socket")
             facts = own.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, struct.calcsize("3i"))
-            return f"pid:{struct.unpack('3i', facts)[0]}"
-        return "unknown"
+            return struct.unpack_from("iI", facts)
+        return None
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._socket = cast("asyncio.Transport", transport)
@@ -251,6 +273,14 @@ class ClientConnection(web.RequestHandler):
         if len(early) >= KEPT_LIMIT_BYTES:
             transport.resume_reading()
         return transport, early, self._saw_eof
+
+
+def _identify_process(pid: int, uid: int) -> Cause:
+    program, login_uid = "", _NO_LOGIN
+    with suppress(OSError):  # it has ended, or the kernel keeps no logins
+        program = Path(f"/proc/{pid}/comm").read_bytes().decode(errors="replace").strip()
+        login_uid = int(Path(f"/proc/{pid}/loginuid").read_bytes())
+    return Cause(uid=uid, login_uid=None if login_uid == _NO_LOGIN else login_uid, program=program)
 
 
 def _set_send_buffer(own: socket.socket, size_bytes: int) -> None:

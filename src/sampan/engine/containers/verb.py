@@ -34,4 +34,9 @@ class ContainerVerb(Collaborator, kw_only=True):
         """Publish an event of the container; nothing for None, a container that was removed."""
         if container is not None:
             attributes = make_event_attributes(container, **extra)
-            self.events.publish("container", action, container.id, attributes)
+            self.events.publish("container", action, container.id, attributes, container=container)
+
+    def note(self, container: Container | None, action: str, **facts: str) -> None:
+        """Tell the recorder a fact about the container, which no client gets as an event."""
+        if container is not None:
+            self.events.note("container", action, container.id, container, **facts)

@@ -62,7 +62,7 @@ class ProjectHistories(ContainerVerb, kw_only=True):
         ]
         return found[-KEPT:]
 
-    async def note(self, project: str, command: str, containers: Sequence[str]) -> None:
+    async def note_change(self, project: str, command: str, containers: Sequence[str]) -> None:
         """Note containers that are about to be replaced, if any. Raises NoSuchContainer."""
         async with self._writing:
             changes = self.list_changes(project)

@@ -51,7 +51,7 @@ class ReplacementRouter(Collaborator, kw_only=True):
 
     async def note_change(self, call: EngineCall) -> web.Response:
         asked = await call.body(ChangeRequest)
-        await self.histories.note(call.params["name"], asked.Command, asked.Containers or ())
+        await self.histories.note_change(call.params["name"], asked.Command, asked.Containers or ())
         return call.empty()
 
     async def replace(self, call: EngineCall) -> web.StreamResponse:

@@ -15,6 +15,7 @@ from typing import Protocol
 
 from msgspec import field
 
+from sampan.engine.causes import HEALTH_CHECK, caused_by
 from sampan.engine.containers import record
 from sampan.engine.containers.io.execs import Execs
 from sampan.engine.containers.record import HEALTH_UNHEALTHY, RETIRED, Container, HealthResult
@@ -54,7 +55,9 @@ class HealthChecks(ContainerVerb, kw_only=True):
         self.stop(container.id)
         if probe is not None and container.state.health is not None:
             loop = self._probe_forever(container.id, container.state.started_ns, probe)
-            self._loops[container.id] = self.background.spawn(loop, what=f"health {container.id}")
+            with caused_by(HEALTH_CHECK, lasting=True):  # also of the ends of its execs
+                task = self.background.spawn(loop, what=f"health {container.id}")
+            self._loops[container.id] = task
 
     def stop(self, container_id: ContainerId) -> None:
         """Stop probing a container. Idempotent."""
@@ -118,6 +121,7 @@ class HealthChecks(ContainerVerb, kw_only=True):
             return
         if changed:
             self.publish(container, f"health_status: {health.status}")
+            self.note(container, "health", status=health.status, output=result.output)
         if health.status == HEALTH_UNHEALTHY:
             self._react(container)
 
@@ -138,13 +142,14 @@ class HealthChecks(ContainerVerb, kw_only=True):
         """Kill, restart or stop an unhealthy container, as `reaction` says."""
         assert self.reactions is not None
         try:
-            match reaction:
-                case "kill":
-                    await self.reactions.end_by_force(identifier)
-                case "restart":
-                    await self.reactions.restart(identifier)
-                case "stop":
-                    await self.reactions.stop(identifier)
+            with caused_by(HEALTH_CHECK):  # which mustn't last into the next run
+                match reaction:
+                    case "kill":
+                        await self.reactions.end_by_force(identifier)
+                    case "restart":
+                        await self.reactions.restart(identifier)
+                    case "stop":
+                        await self.reactions.stop(identifier)
         except (NotFound, NotModified):
             return  # somebody else was faster
         finally:

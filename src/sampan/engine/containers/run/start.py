@@ -13,6 +13,7 @@ from collections.abc import Collection
 from contextlib import AsyncExitStack, suppress
 from functools import partial
 
+from sampan.engine.causes import RESTART_POLICY, caused_by
 from sampan.engine.containers import record
 from sampan.engine.containers.io.attach_hub import AttachHub
 from sampan.engine.containers.record import Container
@@ -130,6 +131,8 @@ class ContainerStarter(ContainerVerb, kw_only=True):
                 container, exit_code=container.state.exit_code, now_ns=container.state.started_ns
             )
         is_new = before.state.error != error.message
+        if attempts:
+            self.note(container, "start_failed", reason=error.message)
         log.log(
             logging.WARNING if is_new else logging.DEBUG,
             fields(
@@ -223,8 +226,9 @@ class ContainerStarter(ContainerVerb, kw_only=True):
             await self.live.starts.until(
                 lambda: not (self._is_restarting(identifier) and self._awaits_owners(identifier))
             )
-            work = self._restart_by_policy(identifier)
-            decision = await self.background.finish(work, what=f"restart {identifier}")
+            with caused_by(RESTART_POLICY):
+                work = self._restart_by_policy(identifier)
+                decision = await self.background.finish(work, what=f"restart {identifier}")
 
     def _is_restarting(self, identifier: ContainerId) -> bool:
         container = self.registry.find(identifier)

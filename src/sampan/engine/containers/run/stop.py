@@ -11,6 +11,7 @@ import signal
 from contextlib import suppress
 from functools import partial
 
+from sampan.engine.causes import SHUTDOWN, caused_by
 from sampan.engine.containers import record
 from sampan.engine.containers.live import WaitOutcome
 from sampan.engine.containers.record import Container
@@ -116,7 +117,8 @@ class Stopper(ContainerVerb, kw_only=True):
         ) -> None:
             if users:
                 await asyncio.wait(users)
-            await self._end(one.id, choose_stop_signal(one), limit_s)
+            with caused_by(SHUTDOWN):
+                await self._end(one.id, choose_stop_signal(one), limit_s)
 
         longest_s = 0.0
         for group in group_to_stop(running, self.registry.find):

@@ -1,0 +1,106 @@
+"""The cause of what the engine does: a client, or a reason of its own.
+
+Each event takes the cause of the block in which it is published. Tasks that a block spawns share
+its cause only until the block ends, so that a container's later life is never blamed on the client
+that started it.
+"""
+
+import pwd
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager, contextmanager
+from contextvars import ContextVar
+from functools import lru_cache
+
+from msgspec import Struct
+
+from sampan.linux.privileges import read_privileges
+
+# The engine's reasons. Each can follow "stopped by".
+AUTOMATIC_UPDATE = "an automatic update"
+BACKUP = "a backup"
+HEALTH_CHECK = "its health check"
+JOB = "its job"
+RESTART_POLICY = "its restart policy"
+SHUTDOWN = "the engine's shutdown"
+SWARM = "the swarm"
+ENGINE = "the engine"  # where no block names a cause
+
+_UNMAPPED_UID = 65534
+
+
+class Cause(Struct, frozen=True):
+    """The engine's `reason`, or a client: a process of this machine, or a remote `address`.
+
+    `login_uid` is the account that logged in, before any `sudo`; None if there was no login.
+    """
+
+    reason: str = ""
+    uid: int | None = None
+    login_uid: int | None = None
+    program: str = ""
+    address: str = ""
+    certificate: str = ""
+
+    def describe(self) -> str:
+        """Return the cause in words, like "ann as root (docker)". May wait for a name service."""
+        if self.uid is None:
+            known = self.certificate and f"certificate {self.certificate} at {self.address}"
+            return self.reason or known or self.address or "a client"
+        user = _name_user(self.uid)
+        if self.login_uid not in {None, self.uid}:
+            user = f"{_name_user(self.login_uid)} as {user}"
+        return f"{user} ({self.program})" if self.program else user
+
+
+class _Block(Struct):
+    find: Callable[[], Cause] | None  # None once the block has ended
+    is_lasting: bool = False
+
+
+_UNNAMED = Cause(ENGINE)
+_block: ContextVar[_Block | None] = ContextVar("cause", default=None)
+
+
+def find_cause() -> Cause:
+    """Return the cause of what the running task does."""
+    block = _block.get()
+    return block.find() if block and block.find else _UNNAMED
+
+
+def caused_by(reason: str, *, lasting: bool = False) -> AbstractContextManager[None]:
+    """Name the engine's own reason as the cause of the block's events.
+
+    With `lasting`, the block's tasks keep the reason after its end, and so do all calls to a
+    socket on which the block begins to listen.
+    """
+    return _enter(_Block(lambda: Cause(reason), lasting))
+
+
+def serving(find_client: Callable[[], Cause]) -> AbstractContextManager[None]:
+    """Name a client as the cause of the block's events; it is identified only if there are any."""
+    outer = _block.get()
+    return _enter(_Block(outer.find if outer and outer.is_lasting else find_client))
+
+
+@contextmanager
+def _enter(block: _Block) -> Iterator[None]:
+    token = _block.set(block)
+    try:
+        yield
+    finally:
+        _block.reset(token)
+        if not block.is_lasting:
+            block.find = None
+
+
+@lru_cache(32)
+def _name_user(uid: int) -> str:
+    privileges = read_privileges()
+    if privileges.ids and privileges.is_rootless:
+        if uid == _UNMAPPED_UID:
+            return "another account"
+        uid = uid or privileges.ids.root[0]
+    try:
+        return pwd.getpwuid(uid).pw_name
+    except KeyError:
+        return f"uid {uid}"

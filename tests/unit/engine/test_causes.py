@@ -1,0 +1,55 @@
+import asyncio
+
+import pytest
+
+from sampan.engine.causes import BACKUP, ENGINE, Cause, caused_by, find_cause, serving
+from sampan.engine.events import EventLog
+
+ANN = Cause(address="10.0.0.7", certificate="ann")
+
+
+async def find_later():
+    await asyncio.sleep(0)
+    return find_cause()
+
+
+async def test_a_task_that_outlives_a_request_is_not_blamed_on_its_client():
+    with serving(lambda: ANN):
+        assert await asyncio.create_task(find_later()) == ANN
+        late = asyncio.create_task(find_later())
+    assert await late == Cause(ENGINE)
+
+
+async def test_calls_to_a_socket_of_the_engines_own_keep_its_reason_while_they_last():
+    async def serve():
+        with serving(lambda: ANN):
+            return find_cause(), asyncio.create_task(find_later())
+
+    with caused_by(BACKUP, lasting=True):
+        call = asyncio.create_task(serve())
+    during, after = await call
+    assert (during, await after) == (Cause(BACKUP), Cause(ENGINE))
+
+
+@pytest.mark.parametrize(
+    ("cause", "words"),
+    [
+        (ANN, "certificate ann at 10.0.0.7"),
+        (Cause(address="10.0.0.7"), "10.0.0.7"),
+        (Cause(uid=0, login_uid=0, program="docker"), "root (docker)"),
+        (Cause(uid=0, login_uid=987654, program="docker"), "uid 987654 as root (docker)"),
+        (Cause(), "a client"),
+    ],
+)
+def test_a_cause_is_described(cause, words):
+    assert cause.describe() == words
+
+
+def test_notes_reach_the_recorder_and_no_client():
+    events, notes = EventLog(), []
+    events.on_note = notes.append
+    with caused_by(BACKUP):
+        events.publish("volume", "create", "data")
+    events.open_problem("certificate a.example", "failed to renew", "no answer", "sampan domains")
+    assert [one.event.action for one in notes] == ["create", "open"]
+    assert [(one.action, one.cause.reason) for one in events.history(0)] == [("create", BACKUP)]
