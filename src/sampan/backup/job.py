@@ -15,8 +15,10 @@ from pathlib import Path
 
 import msgspec
 
-from sampan.backup import model, restoring, trial
-from sampan.backup.model import BackupSettings, JobOutcome, Json, read_record, write_record
+from sampan.backup import restoring, trial
+from sampan.backup.model import Json
+from sampan.engine.backups import model
+from sampan.engine.backups.model import BackupSettings, JobOutcome, read_record, write_record
 from sampan.backup.restic import Restic, ResticFailed
 from sampan.backup.saving import BackupWriter, forget_unused, parse_keep
 from sampan.backup.session import BackupSession, select_backups, send
@@ -50,6 +52,7 @@ class BackupJob:
         self._folder, self._client, self._request = folder, client, request
         self._work = folder / "work"
         self._backup = ""
+        self._saved: list[str] = []
         self._problems: list[str] = []
 
     def run(self, kind: str) -> JobOutcome:
@@ -69,7 +72,8 @@ class BackupJob:
             return JobOutcome(backup=self._backup, error=error.message, hint=error.hint)
         except OSError as error:
             return JobOutcome(backup=self._backup, error=SystemFailed(error).message)
-        return JobOutcome(backup=self._backup, error="; ".join(self._problems))
+        text = "; ".join(self._problems)
+        return JobOutcome(backup=self._backup, error=text, is_complete=not text, saved=self._saved)
 
     def _read_settings(self) -> BackupSettings:
         stored = read_record(self._folder / "settings.json", BackupSettings)
@@ -111,7 +115,8 @@ class BackupJob:
             )
         write_record(self._folder / "settings.json", settings)
         new_key.unlink(missing_ok=True)
-        self._backup = BackupWriter(session, snapshots).save()
+        writer = BackupWriter(session, snapshots)
+        self._backup, self._saved = writer.save(), writer.saved
 
     def _restore(self) -> None:
         session = self._open()

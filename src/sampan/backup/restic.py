@@ -12,7 +12,8 @@ from subprocess import PIPE
 from tempfile import TemporaryFile
 from typing import IO
 
-from sampan.backup.model import BackupSettings, Json
+from sampan.backup.model import Json
+from sampan.engine.backups.model import BackupSettings
 from sampan.errors import Unavailable, Unsupported
 from sampan.lib.needs import RESTIC
 

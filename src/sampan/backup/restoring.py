@@ -16,7 +16,8 @@ from pathlib import Path
 import msgspec
 
 from sampan.backup.groups import PROJECT
-from sampan.backup.model import BackupIndex, BackupRequest, Json, SavedTree, get_label
+from sampan.backup.model import BackupIndex, Json, SavedTree, get_label
+from sampan.engine.backups.model import BackupRequest
 from sampan.backup.session import BackupSession
 from sampan.client.api import encode_filters
 from sampan.client.errors import EngineError

@@ -55,6 +55,7 @@ class BackupWriter:
         committed = _list_parts(select_backups(self._own))
         self._earlier = [one for one in self._own if one["short_id"] in committed]
         self._size_bytes = 0
+        self.saved: list[str] = []
 
     def save(self) -> str:
         """Make the backup and return its id."""
@@ -70,6 +71,7 @@ class BackupWriter:
         left = [tree for group in index.groups for tree in group.trees]
         removed = {tree.volume for tree in trees} - {tree.volume for tree in left}
         index.volumes = [one for one in index.volumes if one["Name"] not in removed]
+        self.saved = [one.volume or os.path.realpath(one.path) for one in left]
         self._warn_of_unsaved(saved, left)
         parts |= {*index.images.values(), *index.dumps.values(), *(one.snapshot for one in left)}
         facts = {

@@ -6,7 +6,8 @@ from pathlib import Path
 import msgspec
 from msgspec import Struct
 
-from sampan.backup.model import BackupIndex, BackupSettings, Json
+from sampan.backup.model import BackupIndex, Json
+from sampan.engine.backups.model import BackupSettings
 from sampan.backup.restic import Restic
 from sampan.client.api import Client
 from sampan.errors import NotFound

@@ -8,7 +8,11 @@ import os
 
 from msgspec import Struct
 
-from sampan.backup.service import BackupService
+from sampan.engine.backups.service import BackupService
+from sampan.engine.backups.coverage import BackupCoverage
+from sampan.engine.backups.results import BackupResults
+from sampan.engine.backups.pauses import BackupPauses
+from sampan.server.routers.backups import make_backup_routes
 from sampan.daemon.building import Building, make_builds
 from sampan.daemon.configuration.config import DaemonConfig
 from sampan.daemon.containers import ContainerWiring
@@ -71,11 +75,11 @@ async def make_late_parts(
     builds = await make_builds(core, parts, images, registries, jobs)
     updates = UpdateWiring(core, containers, images, registries)
     await updates.start()
-    backups = BackupService(
-        core.shared,
-        folder=core.instance.data_root / "backup",
-        address=core.instance.exec_root / "backup.sock",
-    )
+    results = BackupResults(**core.shared, folder=core.instance.data_root / "backup")
+    backups = BackupService(results, core.instance.exec_root / "backup.sock")
+    coverage = BackupCoverage(results=results, volumes=parts.volumes)
+    pauses = BackupPauses(Pauser(**core.shared), results.folder / "paused.json")
+    await pauses.release()
     histories = ProjectHistories(**core.shared, documents=core.storage.documents(HISTORY))
     await histories.load()
     networks = LocalNetworks(
@@ -85,7 +89,7 @@ async def make_late_parts(
     swarm_routes = [*make_swarm_routes(swarm), *make_service_routes(swarm)]
     swarm_routes += make_swarm_file_routes(swarm)
     routes = [
-        *backups.routes(),
+        *make_backup_routes(backups, coverage, pauses),
         *images.make_routes(histories.list_images),
         *builds.routes,
         *_make_file_routes(core, parts, containers, images.committer),

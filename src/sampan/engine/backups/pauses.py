@@ -9,7 +9,7 @@ from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 
-from sampan.backup.model import read_record, write_record
+from sampan.engine.backups.model import read_record, write_record
 from sampan.engine.containers.run.pause import Pauser
 from sampan.errors import Conflict, NotFound
 from sampan.lib.concurrency.workers import finish

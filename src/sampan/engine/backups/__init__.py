@@ -1,0 +1,1 @@
+"""The engine's side of backups: what they cover, their schedule, and their results."""

@@ -1,0 +1,78 @@
+"""Tell where the engine's data is, and how well the backups cover it, without calling restic."""
+
+from msgspec import Struct
+
+from sampan.engine.backups.model import BackupRun
+from sampan.engine.backups.results import BackupResults
+from sampan.engine.backups.sources import EXCLUDED, DataUser, EngineData, list_sources
+from sampan.engine.containers.record import Container
+from sampan.engine.volumes import Volumes, view
+from sampan.lib.labels import BACKUP_TRIAL
+from sampan.lib.structs import Collaborator
+
+
+class UnsavedData(Struct, frozen=True):
+    """A volume or host path that the last backup doesn't have, and the containers that use it."""
+
+    name: str
+    is_volume: bool
+    users: list[str]
+    reason: str
+    is_excluded: bool  # on purpose
+
+
+class BackupStatus(Struct, frozen=True):
+    """`due_ns` is 0 without a schedule, `running` the kind of the job at work, `runs` oldest first."""
+
+    has_repository: bool
+    due_ns: int
+    running: str
+    last_good: BackupRun | None
+    runs: list[BackupRun]
+    unsaved: list[UnsavedData]
+
+
+class BackupCoverage(Collaborator, kw_only=True):
+    results: BackupResults
+    volumes: Volumes
+
+    async def locate_data(self) -> EngineData:
+        """Return the volumes and the users of data, without those of a restore test."""
+        volumes = await self.results.workers.run(self.volumes.store.list)
+        users = map(_describe_user, self.results.registry.list())
+        return EngineData(
+            str(self.results.folder.parent),
+            [view(one) for one in volumes if BACKUP_TRIAL not in one.labels],
+            [one for one in users if BACKUP_TRIAL not in one.labels],
+        )
+
+    async def describe(self) -> BackupStatus:
+        """Return the status. This looks at each bind mount's source, but walks no tree."""
+        settings, state = await self.results.read_settings(), self.results.state
+        sources = await self.results.workers.run(list_sources, await self.locate_data(), settings)
+        saved = set(state.saved)
+        unsaved = [
+            UnsavedData(
+                one.name,
+                bool(one.volume),
+                sorted(one.users),
+                one.left_out or one.lack or state.unsaved.get(one.name, "no backup has it yet"),
+                bool(one.left_out),
+            )
+            for one in sources
+            if one.left_out == EXCLUDED or not (one.left_out or one.name in saved)
+        ]
+        return BackupStatus(
+            bool(settings.repository),
+            state.due_ns,
+            state.running,
+            state.last_good,
+            state.runs,
+            unsaved,
+        )
+
+
+def _describe_user(container: Container) -> DataUser:
+    name = container.succession.name if container.succession else container.name
+    has_run = bool(container.state.started_ns)
+    return DataUser(name, container.own_labels, container.mounts, has_run, container.auto_remove)

@@ -1,0 +1,112 @@
+"""The records that the engine and its backup jobs share, and the engine's folder for them.
+
+<data-root>/backup/
+    settings.json   repository, key and schedule; jobs write it
+    state.json      the next due time and the past results; the daemon writes it
+    new-key         a key that wasn't shown yet
+    cache/          restic's
+    work/           exists while a job runs, and until its remains are removed
+"""
+
+from pathlib import Path
+from typing import Literal, TypeVar
+
+import msgspec
+from msgspec import Struct
+
+from sampan.lib.atomicfile import write_atomic
+
+Stored = TypeVar("Stored")
+JobKind = Literal["save", "restore", "test", "list", "dump", "plan", "clean"]
+RunResult = Literal["complete", "incomplete", "passed", "failed", "missed", "cancelled"]
+
+# Files and folders below the data root that every backup saves. A restore of the whole engine
+# writes those that are missing before any container starts, and publishes `restore` at its end.
+ENGINE_FILES = ("alerts.json",)
+
+
+class BackupSettings(Struct, frozen=True, kw_only=True):
+    """`environment` has the credentials of the repository's server; `exclude` also has volumes."""
+
+    repository: str = ""
+    key: str = ""
+    environment: dict[str, str] = {}
+    schedule: str = "0 3 * * *"
+    timezone: str = "UTC"
+    keep: str = "last=5,daily=7,weekly=4,monthly=6"
+    max_pause: str = "10m"
+    max_dump: str = "1h"
+    webhook: str = ""
+    include: list[str] = []
+    exclude: list[str] = []
+
+
+class BackupRequest(Struct, frozen=True, kw_only=True):
+    """A job's arguments. `settings` has the fields of `BackupSettings` that the user has given.
+
+    A client asks for `progress`, since older ones can't read such lines.
+    """
+
+    settings: dict[str, str | list[str] | dict[str, str]] = {}
+    backup: str = ""
+    target: str = ""
+    project: str = ""
+    rename: str = ""
+    replace: bool = False
+    progress: bool = False
+
+
+class JobOutcome(Struct, frozen=True, kw_only=True):
+    """A job's last message. The job has failed if there is an `error`.
+
+    With `is_refusal` the request was invalid and nothing was tried. A new backup tells the volumes
+    and paths that it has `saved`, why others are `unsaved`, and whether it `is_complete`.
+    """
+
+    backup: str = ""
+    error: str = ""
+    hint: str = ""
+    is_refusal: bool = False
+    is_complete: bool = False
+    saved: list[str] = []
+    unsaved: dict[str, str] = {}
+
+
+class BackupRun(Struct, frozen=True):
+    """A backup (`kind` "save") or restore test ("test") that has ended, and why it went wrong."""
+
+    kind: str
+    result: RunResult
+    ended_ns: int
+    backup: str = ""
+    reason: str = ""
+
+
+class BackupState(Struct, kw_only=True):
+    """`due_ns` was computed from `schedule`. `tests` has the results by backup, `runs` is oldest
+    first, and `saved` and `unsaved` are the last backup's.
+    """
+
+    schedule: str = ""
+    due_ns: int = 0
+    tested_ns: int = 0
+    running: str = ""
+    failure: str = ""
+    tests: dict[str, str] = {}
+    runs: list[BackupRun] = []
+    last_good: BackupRun | None = None
+    saved: list[str] = []
+    unsaved: dict[str, str] = {}
+
+
+def read_record(path: Path, kind: type[Stored]) -> Stored:
+    """Return the record in the file, or an empty record if there is no file."""
+    try:
+        return msgspec.json.decode(path.read_bytes(), type=kind)
+    except FileNotFoundError:
+        return kind()
+
+
+def write_record(path: Path, record: object) -> None:
+    path.parent.mkdir(mode=0o700, exist_ok=True)
+    write_atomic(path, msgspec.json.encode(record))

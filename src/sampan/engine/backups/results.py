@@ -1,0 +1,117 @@
+"""Keep the results of backups and restore tests, and report each as an event; failures also go to
+the log and the webhook.
+
+An event's action is `save` or `test` only for a complete backup or a passed test. Its attribute
+`result` has the `RunResult`, and `error` the reason of a failure.
+"""
+
+import asyncio
+import logging
+import socket
+from contextlib import suppress
+from pathlib import Path
+
+import aiohttp
+import msgspec
+
+from sampan.engine.backups.model import (
+    BackupRun,
+    BackupSettings,
+    BackupState,
+    JobOutcome,
+    RunResult,
+    read_record,
+    write_record,
+)
+from sampan.engine.containers.verb import ContainerVerb
+from sampan.lib.go.gotime import now_ns
+from sampan.lib.log import fields
+from sampan.lib.tls import client_context
+
+log = logging.getLogger(__name__)
+
+_WEBHOOK_WAITS_S = (0, 5, 60)
+_RUNS_KEPT = 200
+_NOUNS = {"save": "backup", "test": "restore test"}
+
+
+class BackupResults(ContainerVerb, kw_only=True):
+    """The owner of `state`, which it keeps in `folder`."""
+
+    folder: Path
+    state: BackupState = msgspec.field(default_factory=BackupState)
+    _writing: asyncio.Lock = msgspec.field(default_factory=asyncio.Lock)
+
+    async def load(self) -> None:
+        self.state = await self.workers.run(read_record, self.folder / "state.json", BackupState)
+
+    async def store(self) -> None:
+        async with self._writing:
+            state = msgspec.to_builtins(self.state)
+            with suppress(OSError):  # a full disk mustn't keep a failure from being reported
+                await self.workers.run(write_record, self.folder / "state.json", state)
+
+    async def read_settings(self) -> BackupSettings:
+        return await self.workers.run(read_record, self.folder / "settings.json", BackupSettings)
+
+    async def end_job(self, outcome: JobOutcome, *, is_asked: bool = False) -> None:
+        """Record and report the running job's outcome, unless it refuses what a user has asked."""
+        state, backup, error = self.state, outcome.backup, outcome.error
+        kind, state.running = state.running, ""
+        if kind not in _NOUNS or (outcome.is_refusal and is_asked):
+            await self.store()
+            if error:
+                log.warning(fields("backup.job_failed", kind=kind, reason=error))
+            elif kind == "restore":
+                self.events.publish("backup", kind, backup)
+        elif kind == "test":
+            if backup:
+                state.tested_ns = now_ns()
+                state.tests[backup] = f"failed: {error}" if error else "passed"
+                state.tests = dict(list(state.tests.items())[-_RUNS_KEPT:])
+            await self.add(kind, "failed" if error else "passed", backup, error)
+        else:
+            state.failure = error
+            if backup:
+                state.saved, state.unsaved = outcome.saved, outcome.unsaved
+            if not outcome.is_complete:
+                await self.add(kind, "incomplete" if backup else "failed", backup, error)
+                return
+            await self.add(kind, "complete", backup)
+            if error:
+                await self._report("prune-failed", backup, {"error": error})
+
+    async def add(self, kind: str, result: RunResult, backup: str = "", reason: str = "") -> None:
+        """Record and report a backup or test that has ended."""
+        run = BackupRun(kind, result, now_ns(), backup, reason)
+        self.state.runs = [*self.state.runs, run][-_RUNS_KEPT:]
+        if result == "complete":
+            self.state.last_good = run
+        await self.store()
+        if not reason:
+            action = f"{kind}-cancelled" if result == "cancelled" else kind
+            self.events.publish("backup", action, backup, {"result": result})
+            return
+        verb = {"missed": "was missed", "incomplete": "is incomplete"}.get(result, "failed")
+        facts = {"result": result, "error": f"the {_NOUNS[kind]} {verb}: {reason}"}
+        await self._report("missed" if result == "missed" else f"{kind}-failed", backup, facts)
+
+    async def _report(self, action: str, backup: str, facts: dict[str, str]) -> None:
+        """Report a failure in the log, as an event, and to the webhook."""
+        log.error(fields(f"backup {action}", reason=facts["error"]))
+        self.events.publish("backup", action, backup, facts)
+        if address := (await self.read_settings()).webhook:
+            host = socket.gethostname()
+            text = f"{host}: {facts['error']}"
+            body = {"event": action, "host": host, "backup": backup, "text": text}
+            self.background.spawn(self._call_webhook(address, body), what="backup webhook")
+
+    async def _call_webhook(self, address: str, body: dict[str, str]) -> None:
+        limit, trust = aiohttp.ClientTimeout(total=10), await self.workers.run(client_context)
+        async with aiohttp.ClientSession(timeout=limit, trust_env=True) as session:
+            for wait_s in _WEBHOOK_WAITS_S:
+                await asyncio.sleep(wait_s)
+                with suppress(aiohttp.ClientError, TimeoutError):
+                    async with session.post(address, json=body, ssl=trust, raise_for_status=True):
+                        return
+        log.error("backup webhook not delivered")

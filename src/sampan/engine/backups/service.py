@@ -1,0 +1,198 @@
+"""Run backup jobs, on request and by the schedule.
+
+The work itself is done by a child process (backup/job.py), one at a time, so that neither restic
+nor a remote server holds anything of the daemon's. Nothing runs on an engine without a repository.
+"""
+
+import asyncio
+import logging
+import os
+import signal
+import socket
+import sys
+from collections.abc import AsyncGenerator, Awaitable, Callable
+from contextlib import aclosing, suppress
+from pathlib import Path
+
+import msgspec
+
+from sampan.engine.backups.model import BackupRequest, JobKind, JobOutcome
+from sampan.engine.backups.results import BackupResults
+from sampan.errors import Conflict
+from sampan.lib.concurrency.clock import LOOK_NS, correct_due, is_ahead
+from sampan.lib.go.gotime import NANOS, now_ns
+
+log = logging.getLogger(__name__)
+
+_HOUR_NS = 3600 * NANOS
+_TEST_AFTER_NS = 164 * _HOUR_NS  # a week, less the time that a backup and its test may take
+_LINE_BYTES = 1 << 24
+_BESIDE_OTHERS = ("list", "dump", "plan")
+_UNATTENDED = BackupRequest()
+
+Listen = Callable[[socket.socket], Awaitable[None]]
+
+
+class BackupService:
+    """Jobs reach the Engine API by a socket of their own, at `address`."""
+
+    def __init__(self, results: BackupResults, address: Path) -> None:
+        self._results, self._folder, self._address = results, results.folder, address
+        self._job = asyncio.Lock()
+        self._wake = asyncio.Event()
+        self._is_active = self._is_cleaning = False
+
+    async def start(self, listen: Listen) -> None:
+        """End what the last daemon's job left undone, and follow the schedule. `listen` serves the
+        Engine API on a socket.
+        """
+        self._listen, results = listen, self._results
+        if not await results.workers.run(self._folder.exists):
+            return
+        try:
+            await results.load()
+            if results.state.running:
+                await results.end_job(JobOutcome(error="the engine was stopped"))
+            await self._activate()
+        except Exception:  # the engine must start all the same
+            log.exception("backups not started")
+
+    async def begin(self, kind: JobKind, request: BackupRequest) -> AsyncGenerator[bytes, None]:
+        """Return the lines of a job, which runs while they are read."""
+        await self._activate()
+        return self._spawn(kind, request) if kind in _BESIDE_OTHERS else self._run(kind, request)
+
+    async def _activate(self) -> None:
+        if not self._is_active:
+            self._folder.mkdir(mode=0o700, exist_ok=True)
+            self._address.unlink(missing_ok=True)
+            listener = socket.socket(socket.AF_UNIX)
+            listener.bind(str(self._address))
+            self._address.chmod(0o600)
+            listener.listen()
+            self._is_active = True
+            await self._listen(listener)
+            self._results.background.spawn(self._follow_schedule(), what="backup schedule")
+
+    async def _spawn(self, kind: JobKind, request: BackupRequest) -> AsyncGenerator[bytes, None]:
+        """Yield the lines of a job's process; the last one always is an outcome."""
+        command = ["-P", "-m", "sampan.backup.job", kind, str(self._folder), str(self._address)]
+        pipe = asyncio.subprocess.PIPE
+        process = await asyncio.create_subprocess_exec(
+            sys.executable,
+            *command,
+            stdin=pipe,
+            stdout=pipe,
+            limit=_LINE_BYTES,
+            start_new_session=True,
+        )
+        assert process.stdin is not None
+        assert process.stdout is not None
+        last = msgspec.json.encode({"outcome": JobOutcome(error="its process ended unexpectedly")})
+        try:
+            process.stdin.write(msgspec.json.encode(request) + b"\n")
+            while (line := await process.stdout.readline()).endswith(b"\n"):
+                if line.startswith(b'{"outcome":'):
+                    last = line
+                    break
+                if line.startswith(b'{"log":'):
+                    log.info(msgspec.json.decode(line, type=dict[str, str])["log"])
+                else:
+                    yield line
+        finally:
+            with suppress(ProcessLookupError):
+                os.killpg(process.pid, signal.SIGKILL)
+            await process.communicate()
+        yield last
+
+    async def _run(self, kind: JobKind, request: BackupRequest) -> AsyncGenerator[bytes, None]:
+        """Yield the lines of a job that must run alone, and report its outcome. Raises Conflict."""
+        if self._job.locked() and not self._is_cleaning:
+            raise Conflict("a backup, restore or restore test is running: wait for its end")
+        results, is_asked = self._results, request is not _UNATTENDED
+        async with self._job:
+            try:
+                await self._note_cancelled()
+                results.state.running = kind
+                await results.store()
+                async with aclosing(self._spawn(kind, request)) as lines:
+                    async for line in lines:
+                        if line.startswith(b'{"outcome":'):
+                            outcome = msgspec.json.decode(line, type=dict[str, JobOutcome])
+                            await results.end_job(outcome["outcome"], is_asked=is_asked)
+                            await self._plan()
+                        yield line
+            except OSError as error:  # no process could be started
+                await results.end_job(JobOutcome(error=str(error)))
+                raise
+            finally:
+                if kind != "clean":
+                    self._wake.set()
+
+    async def _note_cancelled(self) -> None:
+        """Record the end of a job whose client has left. No job may be running."""
+        kind, self._results.state.running = self._results.state.running, ""
+        if kind in {"save", "test"}:
+            await self._results.add(kind, "cancelled")
+        elif kind:
+            await self._results.store()
+
+    async def _run_unattended(self, *kinds: JobKind) -> None:
+        for kind in kinds:
+            async for _ in self._run(kind, _UNATTENDED):
+                pass
+
+    async def _follow_schedule(self) -> None:
+        while True:
+            self._wake.clear()
+            try:
+                await self._look()
+            except Exception:  # the boundary of the task: the next look may go better
+                log.exception("backup schedule failed")
+            left_ns = self._results.state.due_ns - now_ns()
+            with suppress(TimeoutError):  # the clock may be set, and the machine may sleep
+                async with asyncio.timeout((left_ns if 0 < left_ns < LOOK_NS else LOOK_NS) / NANOS):
+                    await self._wake.wait()
+
+    async def _plan(self, *, again: bool = False) -> None:
+        """Compute the next due time if the schedule or the clock was changed, or `again`."""
+        from sampan.lib.cron import parse_schedule  # only engines with backups load it
+
+        settings, state = await self._results.read_settings(), self._results.state
+        schedule, due_ns = "", 0
+        if settings.repository and settings.schedule != "off":
+            schedule = f"{settings.schedule} {settings.timezone}"
+            find_next = parse_schedule(settings.schedule, settings.timezone).find_next_after
+            if again or schedule != state.schedule:
+                due_ns = find_next(now_ns()) or 0
+            else:
+                due_ns = correct_due(state.due_ns, now_ns(), find_next)
+        if (schedule, due_ns) != (state.schedule, state.due_ns):
+            state.schedule, state.due_ns = schedule, due_ns
+            await self._results.store()
+
+    async def _look(self) -> None:
+        """Clean up after a killed job, report a missed backup, and start a due one."""
+        state = self._results.state
+        if not self._job.locked():
+            await self._note_cancelled()
+        if not self._job.locked() and (self._folder / "work").exists():
+            self._is_cleaning = True  # jobs wait for that
+            try:
+                await self._run_unattended("clean")
+            finally:
+                self._is_cleaning = False
+        await self._plan()
+        late_ns = now_ns() - state.due_ns
+        is_missed = late_ns > _HOUR_NS
+        if not state.due_ns or late_ns < 0 or (self._job.locked() and not is_missed):
+            return
+        await self._plan(again=True)
+        if is_missed:
+            why = "another job is still running" if self._job.locked() else "the engine was down"
+            await self._results.add("save", "missed", reason=why)
+        if not self._job.locked():
+            is_old = now_ns() - state.tested_ns > _TEST_AFTER_NS
+            is_test_due = is_old or is_ahead(state.tested_ns, now_ns())
+            kinds: list[JobKind] = ["save", "test"] if is_test_due else ["save"]
+            self._results.background.spawn(self._run_unattended(*kinds), what="scheduled backup")

@@ -1,0 +1,224 @@
+"""Find the volumes and host paths that hold an engine's data, and say why a backup leaves some out.
+
+Paths are compared after their links are resolved. The functions block, but walk no tree.
+"""
+
+import os
+import re
+from collections.abc import Iterable, Iterator, Mapping
+from pathlib import Path
+
+from msgspec import Struct
+
+from sampan.engine.backups.model import BackupSettings
+from sampan.engine.containers.record import MountPoint
+from sampan.lib.labels import BACKUP, BACKUP_EXCLUDE, COMPOSE, read_labels
+from sampan.volumes.drivers import is_host_bind
+from sampan.volumes.model import ANONYMOUS_LABEL
+from sampan.wire.volumes import VolumeView
+
+PROJECT = f"{COMPOSE}project"
+KERNEL_TREES = ("/proc", "/sys", "/dev")
+OF_SYSTEM, EXCLUDED = "part of the system", "excluded"
+
+# docs/backup.md describes this rule. The second pattern has paths that are left out only as a whole.
+_SYSTEM = re.compile(
+    r"/(proc|sys|dev|boot|run(?!/media)|(usr/)?(s?bin|lib(32|64)?)|usr/share/zoneinfo|etc/ssl/certs"
+    r"|tmp/\.X11-unix|var/log/journal|var/lib/(docker|containerd|dbus))(/.*)?"
+    r"|/(usr|tmp|var(/lib|/log|/tmp)?|etc|.*\.sock"
+    r"|etc/(localtime|timezone|passwd|group|hosts|hostname|resolv\.conf|machine-id|os-release))?"
+)
+_WORD = re.compile(r"[\w./@+-]+")
+
+
+class DataUser(Struct, frozen=True):
+    """A container or job with its creator's labels. One that `is_passing` ends with its run."""
+
+    name: str
+    labels: Mapping[str, str]
+    mounts: tuple[MountPoint, ...]
+    has_run: bool = True
+    is_passing: bool = False
+
+
+class EngineData(Struct, frozen=True):
+    """The things that tell where an engine's data is."""
+
+    data_root: str
+    volumes: list[VolumeView]
+    users: list[DataUser]
+
+
+class DataSource(Struct, kw_only=True):
+    """A volume's folder, or a path of the host that mounts and projects reach by its `names`.
+
+    `lack` says why it can't be saved, and `left_out` why it needn't be. `is_expected` is false if
+    its size may surprise the owner. The paths in `excluded` lie inside it.
+    """
+
+    path: str
+    volume: str = ""
+    names: set[str] = set()
+    users: set[str] = set()
+    is_wanted: bool = False
+    is_needed: bool = False
+    is_expected: bool = False
+    left_out: str = ""
+    lack: str = ""
+    excluded: list[str] = []
+
+    @property
+    def name(self) -> str:
+        return self.volume or self.path
+
+
+def is_within(path: str, folders: Iterable[str]) -> bool:
+    """Return whether the path is one of the folders, or lies in one."""
+    return any(f"{path}/".startswith(f"{folder.rstrip('/')}/") for folder in folders)
+
+
+def is_of_system(path: str) -> bool:
+    """Return whether a resolved path is a socket, device or pipe, or belongs to the system."""
+    is_special = os.path.exists(path) and not (os.path.isdir(path) or os.path.isfile(path))
+    return is_special or bool(_SYSTEM.fullmatch(path))
+
+
+def find_folder(options: Mapping[str, str] | None) -> str | None:
+    """Return the host's folder that a volume's options bind; "" for a volume with its own folder,
+    None for one on another file system.
+    """
+    device = (options or {}).get("device", "")
+    return device if not device or is_host_bind(options or {}) else None
+
+
+def list_sources(engine: EngineData, settings: BackupSettings) -> list[DataSource]:
+    """Return the volumes, bind mounts, project files and included paths, each path once."""
+    finder = _SourceFinder(engine, settings)
+    for volume in engine.volumes:
+        finder.add_volume(volume)
+    for user in engine.users:
+        finder.add_user(user)
+    for path in settings.include:
+        finder.add_path(path, is_wanted=True).is_needed = True
+    return finder.finish()
+
+
+class _SourceFinder:
+    def __init__(self, engine: EngineData, settings: BackupSettings) -> None:
+        self._root, self._settings = os.path.realpath(engine.data_root), settings
+        self._paths: dict[str, DataSource] = {}
+        self._volumes: dict[str, DataSource] = {}
+        self._labelled: set[str] = set()  # the paths that containers' labels exclude
+        self._words: dict[Path, set[str]] = {}  # of Compose files
+        mounts = [(one.name, user.is_passing) for user in engine.users for one in user.mounts]
+        self._passing = {name for name, is_passing in mounts if (name, False) not in mounts}
+        self._used = {name for name, _ in mounts}
+
+    def add_path(self, name: str, *, is_wanted: bool) -> DataSource:
+        path = os.path.realpath(name)
+        source = self._paths.setdefault(path, DataSource(path=path))
+        source.names.add(name)
+        source.is_wanted |= is_wanted
+        return source
+
+    def add_volume(self, volume: VolumeView) -> None:
+        name, labels, options = volume.Name, read_labels(volume.Labels), volume.Options or {}
+        if (name in self._passing and ANONYMOUS_LABEL in labels) or options.get("type") == "tmpfs":
+            return
+        is_excluded = labels.get(BACKUP) == "false" or name in self._settings.exclude
+        if (folder := find_folder(options)) and not is_excluded:
+            source = self.add_path(folder, is_wanted=name not in self._used)
+        else:
+            path = os.path.realpath(volume.Mountpoint)
+            source = DataSource(path=path, volume=name, is_wanted=name not in self._used)
+            source.left_out = EXCLUDED if is_excluded else ""
+            source.lack = f"it lies on {options['device']}" if folder is None else ""
+        source.names.add(volume.Mountpoint)
+        self._volumes[name] = source
+
+    def add_user(self, user: DataUser) -> None:
+        is_saved = user.labels.get(BACKUP) != "false"
+        words = user.labels.get(BACKUP_EXCLUDE, "").split(",")
+        excluded = [os.path.normpath(word.strip()) for word in words if word.strip()]
+        folder = user.labels.get(f"{PROJECT}.working_dir", "")
+        folder = os.path.realpath(folder) if folder.startswith("/") else "/"
+        found = []
+        for mount in user.mounts:
+            if mount.type == "bind":
+                source = self.add_path(mount.source, is_wanted=False)
+            elif mount.name in self._volumes:
+                source = self._volumes[mount.name]
+            else:
+                continue
+            found.append(source)
+            places = [mount.destination, *source.names]  # a label may name either side
+            if not any(is_within(place, excluded) for place in places):
+                source.is_wanted |= is_saved or mount.type == "volume"
+                source.is_needed |= user.has_run and not user.is_passing
+            self._labelled |= {
+                source.path + path.removeprefix(place)
+                for place in places
+                for path in excluded
+                if is_within(path, [place])
+            }
+        if is_saved and folder != "/":
+            files = self._list_project_files(Path(folder), user.labels)
+            found += [self.add_path(file, is_wanted=True) for file in files]
+        for source in found:
+            source.users.add(user.name)
+            source.is_expected |= folder != "/" and is_within(source.path, [folder])
+
+    def _list_project_files(self, folder: Path, labels: Mapping[str, str]) -> Iterator[str]:
+        """Yield a project's Compose files, `.env`, and the files that those name."""
+        for label in ("config_files", "environment_file"):
+            for file in map(Path, labels.get(f"{PROJECT}.{label}", "").split(",")):
+                if file not in self._words and file.is_absolute() and os.path.isfile(file):
+                    words = {".env", *_WORD.findall(file.read_text(errors="replace"))}
+                    named = {  # other absolute paths are those in the containers
+                        os.path.normpath(folder / word)
+                        for word in words
+                        if word[0] != "/" or word.endswith(".env") or is_within(word, [str(folder)])
+                    }
+                    self._words[file] = {str(file), *filter(os.path.isfile, named)}
+                yield from self._words.get(file, ())
+
+    def finish(self) -> list[DataSource]:
+        include = [os.path.realpath(one) for one in self._settings.include]
+        exclude = [os.path.realpath(one) for one in self._settings.exclude if one[0] == "/"]
+        if (repository := self._settings.repository).startswith("/"):
+            parts = ("config", "data", "index", "keys", "locks", "snapshots")
+            exclude += [os.path.realpath(f"{repository}/{part}") for part in parts]
+        sources = [one for one in self._volumes.values() if one.volume]
+        pending = list(self._paths.values())
+        while pending:
+            sources.append(source := pending.pop())
+            path, is_included = source.path, is_within(source.path, include)
+            source.is_wanted |= is_included
+            source.is_expected |= is_included
+            if is_within(path, [self._root, *KERNEL_TREES]) or (
+                is_of_system(path) and not (is_included and os.path.isdir(path) | os.path.isfile(path))
+            ):
+                source.left_out = OF_SYSTEM
+            elif source.is_wanted and is_within(self._root, [path]):
+                source.left_out = "holds the data root, so its other entries are saved one by one"
+                pending += self._split(source)
+        wanted = [one.path for one in sources if one.is_wanted]
+        labelled = [one for one in self._labelled if not any(is_within(p, [one]) for p in wanted)]
+        for source in sources:
+            # An exclusion above the data root says nothing about the volumes.
+            own = [one for one in exclude if not source.volume or is_within(one, [self._root])]
+            if not source.left_out and (not source.is_wanted or is_within(source.path, own)):
+                source.left_out = EXCLUDED
+            source.excluded = sorted({p for p in own + labelled if is_within(p, [source.path])})
+            if not (source.left_out or os.path.exists(source.path)):
+                source.lack = "it doesn't exist"
+                source.left_out = "" if source.is_needed else "doesn't exist"
+        return sorted(sources, key=lambda one: (not one.volume, one.name))
+
+    def _split(self, source: DataSource) -> Iterator[DataSource]:
+        """Yield the entries of a folder that aren't sources yet."""
+        for entry in Path(source.path).iterdir():
+            if not entry.is_symlink() and str(entry) not in self._paths:
+                part = self.add_path(str(entry), is_wanted=True)
+                part.users = source.users
+                yield part
