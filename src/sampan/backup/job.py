@@ -17,13 +17,13 @@ import msgspec
 
 from sampan.backup import restoring, trial
 from sampan.backup.model import Json
-from sampan.engine.backups import model
-from sampan.engine.backups.model import BackupSettings, JobOutcome, read_record, write_record
 from sampan.backup.restic import Restic, ResticFailed
 from sampan.backup.saving import BackupWriter, forget_unused, parse_keep
 from sampan.backup.session import BackupSession, select_backups, send
 from sampan.client.api import Client
 from sampan.client.transport import EngineAddress
+from sampan.engine.backups import model
+from sampan.engine.backups.model import BackupSettings, JobOutcome, read_record, write_record
 from sampan.errors import InvalidArgument, NotFound, SampanError, SystemFailed
 from sampan.lib.cron import parse_schedule
 from sampan.lib.go.goduration import parse_duration_ns

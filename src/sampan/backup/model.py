@@ -4,12 +4,9 @@ A backup is several restic snapshots. The last one holds the `BackupIndex`, whic
 it is the commit point, and snapshots that no index names are removed after the next restore test.
 """
 
-from pathlib import Path
-from typing import Any, Literal, TypeVar
+from typing import Any
 
 import msgspec
-
-from sampan.lib.atomicfile import write_atomic
 
 Json = dict[str, Any]  # an object of the Engine API or of restic, passed on as it is
 

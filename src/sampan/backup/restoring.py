@@ -17,11 +17,11 @@ import msgspec
 
 from sampan.backup.groups import PROJECT
 from sampan.backup.model import BackupIndex, Json, SavedTree, get_label
-from sampan.engine.backups.model import BackupRequest
 from sampan.backup.session import BackupSession
 from sampan.client.api import encode_filters
 from sampan.client.errors import EngineError
 from sampan.client.exchange import quote
+from sampan.engine.backups.model import BackupRequest
 from sampan.errors import Conflict, InvalidArgument, NotFound, Unavailable
 from sampan.linux import libc
 from sampan.linux.beneath import open_beneath

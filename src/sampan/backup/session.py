@@ -7,9 +7,9 @@ import msgspec
 from msgspec import Struct
 
 from sampan.backup.model import BackupIndex, Json
-from sampan.engine.backups.model import BackupSettings
 from sampan.backup.restic import Restic
 from sampan.client.api import Client
+from sampan.engine.backups.model import BackupSettings
 from sampan.errors import NotFound
 
 INDEX = "index.json"

@@ -8,11 +8,6 @@ import os
 
 from msgspec import Struct
 
-from sampan.engine.backups.service import BackupService
-from sampan.engine.backups.coverage import BackupCoverage
-from sampan.engine.backups.results import BackupResults
-from sampan.engine.backups.pauses import BackupPauses
-from sampan.server.routers.backups import make_backup_routes
 from sampan.daemon.building import Building, make_builds
 from sampan.daemon.configuration.config import DaemonConfig
 from sampan.daemon.containers import ContainerWiring
@@ -22,6 +17,10 @@ from sampan.daemon.jobs import start_jobs
 from sampan.daemon.mechanisms import Mechanisms
 from sampan.daemon.swarm_seat import SwarmSeat
 from sampan.daemon.updates import UpdateWiring
+from sampan.engine.backups.coverage import BackupCoverage
+from sampan.engine.backups.pauses import BackupPauses
+from sampan.engine.backups.results import BackupResults
+from sampan.engine.backups.service import BackupService
 from sampan.engine.containers.io.archive import Archives
 from sampan.engine.containers.io.changes import Changes, ImageFromContainer
 from sampan.engine.containers.io.rootview import RootViews
@@ -35,6 +34,7 @@ from sampan.engine.trash.undo import TrashVerbs
 from sampan.engine.volume_copies import VolumeCopier
 from sampan.registry.client import Registries
 from sampan.registry.login import RegistryLogins
+from sampan.server.routers.backups import make_backup_routes
 from sampan.server.routers.container_files import ContainerFilesRouter
 from sampan.server.routers.disk_usage import DiskUsageRouter
 from sampan.server.routers.login import make_login_routes

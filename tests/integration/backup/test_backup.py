@@ -212,6 +212,10 @@ def check_reports(shop, webhook):
     assert [call["event"] for call in calls] == ["save-failed", "missed"]
     events = shop.engine.docker(*tested, "--until", f"{time.time():.6f}").stdout.split()
     assert events == ["missed", "save", "test"]
+    status = shop.engine.call("GET", "/backups/status")
+    results = [run["result"] for run in status["runs"]]
+    assert results[-4:] == ["incomplete", "missed", "complete", "passed"]
+    assert (status["last_good"], status["unsaved"]) == (status["runs"][-2], [])
 
 
 @pytest.mark.parametrize(

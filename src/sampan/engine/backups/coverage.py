@@ -22,7 +22,7 @@ class UnsavedData(Struct, frozen=True):
 
 
 class BackupStatus(Struct, frozen=True):
-    """`due_ns` is 0 without a schedule, `running` the kind of the job at work, `runs` oldest first."""
+    """`due_ns` is 0 without a schedule, `running` the kind of the job, `runs` oldest first."""
 
     has_repository: bool
     due_ns: int

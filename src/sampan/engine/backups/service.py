@@ -18,6 +18,7 @@ import msgspec
 
 from sampan.engine.backups.model import BackupRequest, JobKind, JobOutcome
 from sampan.engine.backups.results import BackupResults
+from sampan.engine.causes import BACKUP, caused_by
 from sampan.errors import Conflict
 from sampan.lib.concurrency.clock import LOOK_NS, correct_due, is_ahead
 from sampan.lib.go.gotime import NANOS, now_ns
@@ -71,7 +72,8 @@ class BackupService:
             self._address.chmod(0o600)
             listener.listen()
             self._is_active = True
-            await self._listen(listener)
+            with caused_by(BACKUP, lasting=True):
+                await self._listen(listener)
             self._results.background.spawn(self._follow_schedule(), what="backup schedule")
 
     async def _spawn(self, kind: JobKind, request: BackupRequest) -> AsyncGenerator[bytes, None]:
@@ -168,6 +170,8 @@ class BackupService:
             else:
                 due_ns = correct_due(state.due_ns, now_ns(), find_next)
         if (schedule, due_ns) != (state.schedule, state.due_ns):
+            if not schedule:
+                self._results.events.close_problem("the backup", "was switched off")
             state.schedule, state.due_ns = schedule, due_ns
             await self._results.store()
 

@@ -3,6 +3,8 @@
 Paths are compared after their links are resolved. The functions block, but walk no tree.
 """
 
+# ruff: noqa: PTH110, PTH112, PTH113 - unlike those of pathlib, these tests never raise
+
 import os
 import re
 from collections.abc import Iterable, Iterator, Mapping
@@ -21,7 +23,7 @@ PROJECT = f"{COMPOSE}project"
 KERNEL_TREES = ("/proc", "/sys", "/dev")
 OF_SYSTEM, EXCLUDED = "part of the system", "excluded"
 
-# docs/backup.md describes this rule. The second pattern has paths that are left out only as a whole.
+# docs/backup.md describes this rule: first trees, then paths whose entries may well be data.
 _SYSTEM = re.compile(
     r"/(proc|sys|dev|boot|run(?!/media)|(usr/)?(s?bin|lib(32|64)?)|usr/share/zoneinfo|etc/ssl/certs"
     r"|tmp/\.X11-unix|var/log/journal|var/lib/(docker|containerd|dbus))(/.*)?"
@@ -195,9 +197,9 @@ class _SourceFinder:
             path, is_included = source.path, is_within(source.path, include)
             source.is_wanted |= is_included
             source.is_expected |= is_included
-            if is_within(path, [self._root, *KERNEL_TREES]) or (
-                is_of_system(path) and not (is_included and os.path.isdir(path) | os.path.isfile(path))
-            ):
+            is_insisted = is_included and (os.path.isdir(path) or os.path.isfile(path))
+            is_barred = is_within(path, [self._root, *KERNEL_TREES])
+            if is_barred or (is_of_system(path) and not is_insisted):
                 source.left_out = OF_SYSTEM
             elif source.is_wanted and is_within(self._root, [path]):
                 source.left_out = "holds the data root, so its other entries are saved one by one"

@@ -1,4 +1,4 @@
-"""/backups: the jobs that `sampan` asks for, and what these ask of the engine. Docker lacks them."""
+"""/backups: the jobs that `sampan` asks for, and what these ask of the engine. Not Docker's."""
 
 import asyncio
 from collections.abc import AsyncGenerator
