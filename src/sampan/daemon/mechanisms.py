@@ -154,6 +154,8 @@ def make_network_settings(config: DaemonConfig, instance: Instance) -> NetworkSe
         masquerade=config.ip_masq and config.iptables,
         rules=config.iptables,
         rules6=config.iptables if config.ip6tables is None else config.ip6tables,
+        # a rootless engine's ports are a local program's, and pass the input rules anyway
+        gated=config.publish_mode == "firewall" and config.iptables and not config.rootless,
         relay=config.userland_proxy,
         host_ip=config.ip,
         mtu=config.mtu,

@@ -100,6 +100,7 @@ class NetworkSettings(Struct, frozen=True):
     mtu: int = 0  # 0: the kernel's
     rules: bool = True  # write some; False: neither for IPv4 nor for IPv6
     rules6: bool = True  # write those for IPv6
+    gated: bool = False  # the host's input rules decide on connections to published ports
     relay: bool = True  # carry published ports where no rules are written
     names: NameSettings = NameSettings()
     own_netns: Path | None = None  # of a rootless engine: its bridges are there, not on the host

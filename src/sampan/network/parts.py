@@ -132,7 +132,7 @@ def _make_publisher(
     settings: NetworkSettings, nft: NftTwin, boundary: "Boundary | None"
 ) -> tuple[Firewall, PortPublisher]:
     kind = Firewall if settings.rules else NoFirewall
-    firewall = kind(settings.table_name, nft, six=settings.rules6)
+    firewall = kind(settings.table_name, nft, six=settings.rules6, gated=settings.gated)
     reservations = boundary.ports if boundary else None
     return firewall, PortPublisher(firewall, relay=settings.relay, reservations=reservations)
 

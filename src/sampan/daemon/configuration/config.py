@@ -102,6 +102,7 @@ class DaemonConfig(Struct, metaclass=NoteCollector, frozen=True):
     userland_proxy: bool = setting(
         True, "Carry published ports through the daemon where iptables is false"
     )
+    publish_mode: str = setting("open", "firewall: published ports obey ufw or firewalld")
     ip: str = setting("0.0.0.0", "Default address of published ports")
     ip_forward: bool = setting(True, "Switch forwarding on")
     ip_forward_no_drop: bool = setting(

@@ -18,6 +18,7 @@ _LEAST_ONE = ("max_concurrent_downloads", "max_concurrent_uploads", "max_downloa
 _EXEC_OPTIONS = {"native.cgroupdriver=cgroupfs", "native.cgroupdriver=systemd"}
 _CHOICES = {
     "log_format": FORMATS,
+    "publish_mode": ("open", "firewall"),
     "default_cgroupns_mode": ("", "host", "private"),
     "default_ipc_mode": ("", "private", "shareable"),
 }

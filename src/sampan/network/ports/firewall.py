@@ -12,6 +12,8 @@ daemon is told to leave IPv6's rules alone (`six`).
 Other people's forward chains are opened for our bridges by `foreign_chains` (nftables),
 `legacy_chains` (the kernel's older filter) and `firewalld`.
 
+With `gated`, the host's input rules decide on new connections to published ports (`admission`).
+
 `Linking` opens ports between linked containers on a bridge with `icc` off, only while both run: a
 released address must not pass its permissions on to a stranger.
 """
@@ -25,6 +27,7 @@ from sampan.lib.log import fields
 from sampan.linux.net.nfchains import list_tables
 from sampan.linux.net.nft import RulesetRefused
 from sampan.linux.net.nftwin import NftTwin
+from sampan.network.ports import admission
 from sampan.network.ports.firewalld import Firewalld
 from sampan.network.ports.foreign_chains import ForeignChains
 from sampan.network.ports.legacy_chains import LegacyChains
@@ -47,8 +50,9 @@ log = logging.getLogger(__name__)
 
 
 class Firewall:
-    def __init__(self, table: str, nft: NftTwin, *, six: bool = True) -> None:
+    def __init__(self, table: str, nft: NftTwin, *, six: bool = True, gated: bool = False) -> None:
         self._table = table
+        self._gated = gated
         self._six = six
         self._nft = nft
         self._bridges: dict[str, BridgeRules] = {}
@@ -63,6 +67,8 @@ class Firewall:
 
     def start(self) -> None:
         """Write the table, or hold back if one is there."""
+        if self._gated:
+            self._prepare_admission()
         present = {family for family, name in list_tables() if name == self._table}
         self._has_ipv6_table = IPV6.ip in present
         self._held = IPV4.ip in present
@@ -70,7 +76,15 @@ class Firewall:
             self._write_all()
             return
         for family in (IPV4, IPV6) if self._has_ipv6_table else (IPV4,):
-            self._nft.translate(render_table(family, self._table))  # what is there is only added to
+            self._nft.translate(self._render_frame(family))  # what is there is only added to
+
+    def _prepare_admission(self) -> None:
+        """Try the rules of `admission` in the twin, to name the cause if the kernel lacks them."""
+        try:
+            self._nft.translate(self._render_frame(IPV4))
+        except RulesetRefused as refusal:
+            raise admission.AdmissionUnsupported(refusal) from refusal
+        admission.loosen_loopback()
 
     def has_rules_for(self, host_ip: str) -> bool:
         """Return whether rules translate the ports that are published on this host address."""
@@ -155,9 +169,9 @@ class Firewall:
                 continue
             old = self._ports.get(rule.key)
             if old:
-                commands.append(render_port_element(self._table, "delete", old))
+                commands.append(self._render_port("delete", old))
             self._ports[rule.key] = rule
-            commands.append(render_port_element(self._table, "add", rule))
+            commands.append(self._render_port("add", rule))
         self._commit("".join(commands + self._render_target_changes(direct)))
 
     def restore_ports(self, rules: Iterable[PortRule]) -> None:
@@ -174,7 +188,7 @@ class Firewall:
         gone = [rule for rule in rules if self._ports.get(rule.key) == rule]
         for rule in gone:
             del self._ports[rule.key]
-        commands = [render_port_element(self._table, "delete", rule) for rule in gone]
+        commands = [self._render_port("delete", rule) for rule in gone]
         self._commit("".join(commands + self._render_target_changes(direct)))
 
     def _list_direct_targets(self) -> set[tuple[str, str, int]]:
@@ -223,6 +237,8 @@ class Firewall:
         """
         if self._failed and not self._held:
             self._write_all()
+        if self._gated:
+            admission.loosen_loopback()  # `sysctl --system` may have set it back
         self._legacy.open_for(self._bridges, six=self._has_ipv6_table, keep=self._held)
         if self._foreign.has_firewalld and self._firewalld.failed:
             self._firewalld.trust(self._bridges, keep=self._held)
@@ -276,12 +292,18 @@ class Firewall:
         self._has_ipv6_table = wanted
         self._open_others()
 
+    def _render_frame(self, family: Family) -> str:
+        return render_table(family, self._table, gated=self._gated)
+
+    def _render_port(self, verb: str, rule: PortRule) -> str:
+        return render_port_element(self._table, verb, rule, gated=self._gated)
+
     def _render_table(self, family: Family) -> list[str]:
-        parts = [render_table(family, self._table)]
+        parts = [self._render_frame(family)]
         parts += self._render_bridges(family, "add", self._bridges.values())
         six = family is IPV6
         rules = [rule for rule in self._ports.values() if (":" in rule.host_ip) == six]
-        parts += [render_port_element(self._table, "add", rule) for rule in rules]
+        parts += [self._render_port("add", rule) for rule in rules]
         direct = [target for target in self._list_direct_targets() if (":" in target[0]) == six]
         parts += [render_direct_element(self._table, "add", target) for target in direct]
         links = [link for link in self._links if (":" in link.source_ip) == six]

@@ -12,6 +12,8 @@
     postrouting                   loopback clients, hairpin, the way out: masquerade
     forward                       from internal bridges, between others, unpublished ports: drop
 
+A `gated` table also has the rules of `admission`.
+
 The kernel has no counterpart of route_localnet for IPv6: answers that are translated back to ::1
 are dropped. So ::1 is left alone here, and so are link-local addresses, which no router forwards:
 `relay` serves their clients.
@@ -23,6 +25,8 @@ it lists tables, and an engine in a container may share the namespace with the h
 from ipaddress import ip_address
 
 from msgspec import Struct
+
+from sampan.network.ports import admission
 
 _TABLE = """
 add table {ip} {table}
@@ -48,6 +52,7 @@ table {ip} {table} {{
   }}
   chain prerouting {{
     type nat hook prerouting priority dstnat; policy accept;
+    {exempt}
     fib daddr type local jump publish
   }}
   chain output {{
@@ -83,6 +88,7 @@ class Family(Struct, frozen=True):
     address: str
     any: str
     loopback: str
+    host: str  # the host's own address on lo
     version: int
     untranslated: str = ""
 
@@ -90,8 +96,8 @@ class Family(Struct, frozen=True):
 _RELAYED = "".join(
     f"\n    ip6 {match} return" for match in ("daddr ::1", "daddr fe80::/10", "saddr fe80::/10")
 )
-IPV4 = Family("ip", "ipv4_addr", "0.0.0.0", "127.0.0.0/8", 4)
-IPV6 = Family("ip6", "ipv6_addr", "::", "::1", 6, untranslated=_RELAYED)
+IPV4 = Family("ip", "ipv4_addr", "0.0.0.0", "127.0.0.0/8", "127.0.0.1", 4)
+IPV6 = Family("ip6", "ipv6_addr", "::", "::1", "::1", 6, untranslated=_RELAYED)
 ANY_ADDRESSES = frozenset({IPV4.any, IPV6.any})
 
 
@@ -138,14 +144,16 @@ class LinkRule(Struct, frozen=True):
     target_port: int
 
 
-def render_table(family: Family, table: str) -> str:
+def render_table(family: Family, table: str, *, gated: bool = False) -> str:
     """Return the commands that replace the table by one with all chains and empty sets."""
-    return _TABLE.format(
+    return (_TABLE + admission.RULES if gated else _TABLE).format(
         table=table,
         ip=family.ip,
         address=family.address,
         loopback=family.loopback,
+        host=family.host,
         untranslated=family.untranslated,
+        exempt=admission.EXEMPT if gated else "",
     )
 
 
@@ -186,14 +194,15 @@ def render_direct_element(table: str, verb: str, target: tuple[str, str, int]) -
     )
 
 
-def render_port_element(table: str, verb: str, rule: PortRule) -> str:
+def render_port_element(table: str, verb: str, rule: PortRule, *, gated: bool = False) -> str:
     family = get_family(rule.host_ip)
     key = f"{rule.proto} . {rule.host_port}"
     name = "ports"
     if rule.host_ip != family.any:
         name, key = "addrports", f"{rule.host_ip} . {key}"
     value = f" : {rule.target_ip} . {rule.target_port}" if verb == "add" else ""
-    return _render_element(family, table, verb, name, key + value)
+    gate = _render_element(family, table, verb, admission.SETS[name], key) if gated else ""
+    return _render_element(family, table, verb, name, key + value) + gate
 
 
 def _render_element(family: Family, table: str, verb: str, name: str, element: str) -> str:
