@@ -1,5 +1,6 @@
-"""Check for other engines on the machine, and for a free socket and subnet."""
+"""Check for other engines on the machine, for a free socket and subnet, and for a firewall."""
 
+import os
 import socket
 from collections.abc import Sequence
 from pathlib import Path
@@ -9,6 +10,7 @@ from sampan.linux.net.netlink import Netlink
 from sampan.linux.net.rtroutes import Net
 from sampan.network.ipam import choose_subnet
 from sampan.network.model import DEFAULT_ADDRESS_POOLS
+from sampan.network.ports import exposure
 from sampan.setup.findings import Finding, FindingStatus
 
 _LINKS = Path("/sys/class/net")
@@ -34,7 +36,19 @@ def check_neighbours(address: str, bridge: str) -> list[Finding]:
         ),
         Finding(name="other engines", status=FindingStatus.OK, found=others, why=beside),
         check_subnets(claimed, ours=ours or (_LINKS / bridge).exists()),
+        *([] if os.geteuid() else _check_firewall()),
     ]
+
+
+def _check_firewall() -> list[Finding]:
+    """Return a finding if published ports are open in spite of the host's firewall."""
+    try:
+        found = exposure.describe_exposure()
+    except OSError:  # a kernel without nftables has its own finding
+        return []
+    status, why = FindingStatus.OPTIONAL, "keeps strangers from containers"
+    finding = Finding(name="firewall", status=status, found=found, why=why, remedy=exposure.REMEDY)
+    return [finding] if found else []
 
 
 def is_listening(path: Path) -> bool:

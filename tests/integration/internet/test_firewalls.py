@@ -7,9 +7,10 @@ from pathlib import Path
 
 import pytest
 
-from integration.harness import PATIENCE, eventually
+from integration.harness import BUSYBOX, PATIENCE, SAMPAN, eventually
 from integration.internet.servers import Server
-from integration.network.arena import UDP, Place
+from integration.network.arena import UDP, Outside, Place
+from sampan.linux import namespaces
 
 pytestmark = pytest.mark.timeout(180)
 
@@ -32,7 +33,8 @@ class Site(Place):
     def visit(self, version, proto, *, limit_s, visitor=None, message=b"hello"):
         """Exchange messages through the published port; return the address that the site sees."""
         visitor = visitor or self.host.visitor
-        address = self.host.visitor.router if version == 4 else self.host.visitor.router6
+        way = visitor if isinstance(visitor, Outside) else self.host.visitor
+        address = way.router if version == 4 else way.router6
         kind = UDP if proto == "udp" else socket.SOCK_STREAM
         listener = self.sockets[proto]
         listener.settimeout(limit_s)
@@ -58,7 +60,7 @@ class Site(Place):
             seen = self.visit(*way, limit_s=5 * PATIENCE)
             assert seen == (visitor.ipv4 if way[0] == 4 else visitor.ipv6)
         for way in set(WAYS) - set(wanted):
-            with pytest.raises(OSError):  # noqa: PT011 - dropped or rejected
+            with pytest.raises(OSError):
                 self.visit(*way, limit_s=SILENCE_S)
 
 
@@ -98,6 +100,21 @@ def test_without_a_firewall_every_port_is_open(site):
 @pytest.mark.parametrize("version", [4, 6])
 def test_a_first_datagram_may_come_in_fragments(site, version):
     site.visit(version, "udp", limit_s=5 * PATIENCE, message=os.urandom(5000))
+
+
+def test_the_hosts_uplink_may_be_a_bridge(server, site):
+    """With br_netfilter, a bridge's packets pass the hooks in another order."""
+    guest = Outside(server.place, 78)
+    server.shell(f"""
+        ip address flush dev {guest.interface}
+        ip link add uplink up type bridge; ip link set {guest.interface} master uplink
+        ip address add {guest.router}/24 dev uplink
+        sysctl -e net.bridge.bridge-nf-call-iptables=1
+    """)
+    try:
+        assert site.visit(4, "tcp", limit_s=5 * PATIENCE, visitor=guest) == guest.ipv4
+    finally:
+        namespaces.remove_netns(guest.path)
 
 
 def test_ufw_decides_by_the_hosts_port_and_the_clients_address(server, site):
@@ -145,3 +162,49 @@ def test_firewalld_decides_by_the_hosts_port_and_the_clients_address(server, sit
         site.check_open()
         server.shell("firewall-cmd --add-port 8080/tcp")
         site.check_open((4, "tcp"), (6, "tcp"))
+
+
+def test_the_mesh_of_a_swarm_follows_the_mode(server):
+    visitor = server.visitor
+    server.docker("swarm", "init", "--advertise-addr", visitor.router)
+    flags = ("-d", "--no-resolve-image", "--name", "web", "-p", "9090:80", "--stop-signal", "KILL")
+    server.docker("service", "create", *flags, BUSYBOX, "httpd", "-f")
+
+    def answers(limit_s=2):
+        with suppress(OSError), visitor.open_socket(visitor.router) as client:
+            client.settimeout(limit_s)
+            client.connect((visitor.router, 9090))
+            client.sendall(b"GET / HTTP/1.0\r\n\r\n")
+            return client.recv(4) == b"HTTP"
+        return False
+
+    try:
+        eventually(answers)
+        with running_ufw(server):
+            assert not answers(SILENCE_S)
+            server.shell("ufw allow 9090/tcp")
+            assert answers(5 * PATIENCE)
+    finally:
+        server.docker("swarm", "leave", "--force")
+
+
+def test_the_mode_changes_with_a_restart_and_open_ports_are_pointed_out(server, site):
+    def read_advice():
+        return server.shell(f"{SAMPAN} setup || true")
+
+    server.start_idle("private", "-p", "127.0.0.1:5432:80", "-p", f"{server.visitor.router}:81:80")
+    with running_ufw(server):
+        server.options = ()
+        server.restart()
+        site.check_open(*WAYS)
+        assert "open in spite of ufw: 81/tcp, 8080/tcp, 8080/udp " in read_advice()
+        server.options = ("--publish-mode", "firewall")
+        server.stop()
+        site.check_open(*WAYS)
+        server.start()
+        site.check_open()
+        assert "in spite of" not in read_advice()
+        server.shell("ufw allow 8080/udp")
+        server.stop()
+        site.check_open((4, "udp"), (6, "udp"))  # the rules need no daemon
+        server.start()

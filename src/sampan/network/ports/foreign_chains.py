@@ -79,11 +79,10 @@ class ForeignChains:
             if chain.table.startswith(_LEFT_ALONE):
                 continue
             rules = nfchains.list_rules(chain)
-            closing = is_closing([_classify(rule) for rule in rules], "drop" if hook.drops else "")
             own = chain.beside(self._table)
             present = nfchains.list_rules(own) if own in chains else None
             changes: list[NftMessage] = []
-            if closing and matches and chain.family in families:
+            if closes(rules, hook) and matches and chain.family in families:
                 changes = self._admit(chain, rules, present, matches, keep=keep)
             elif present is not None and not keep:
                 changes = self._delete_own_jumps(chain, rules)
@@ -162,6 +161,11 @@ class ForeignChains:
             for rule in nfchains.list_rules(chain)
             if rule.comment == marker
         ]
+
+
+def closes(rules: Sequence[NftRule], hook: ChainHook) -> bool:
+    """Return whether a base chain drops the packets that none of its rules accepts."""
+    return is_closing([_classify(rule) for rule in rules], "drop" if hook.drops else "")
 
 
 def _run(changes: Sequence[NftMessage]) -> None:

@@ -1,0 +1,16 @@
+"""The wiring of what a server on the internet needs."""
+
+from sampan.daemon.core import Core
+from sampan.engine.events import Advice
+from sampan.network.ports import exposure
+
+
+def advise_on_firewall(core: Core) -> None:
+    """Let `sampan status` name the published ports that are open in spite of a firewall."""
+
+    async def advise() -> list[Advice]:
+        found = await core.workers.run(exposure.describe_exposure, core.instance.table)
+        return [Advice(found, exposure.REMEDY)] if found else []
+
+    if not core.config.rootless:
+        core.events.advisers.append(advise)

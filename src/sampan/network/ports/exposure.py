@@ -1,0 +1,76 @@
+"""Find the published ports that the host's active firewall has no say in.
+
+The kernel is asked, and no daemon, so `sampan setup` and `sampan status` say the same. The
+firewall's single rules aren't judged: whatever they are, they don't apply to these ports.
+"""
+
+import socket
+from collections.abc import Iterator
+from contextlib import suppress
+from ipaddress import ip_address
+from pathlib import Path
+
+from sampan.linux.net import nfchains
+from sampan.linux.net import nfmessages as nf
+from sampan.linux.net.nfchains import Chain
+from sampan.linux.net.rtmessages import attributes, pack_text
+from sampan.network.ports.admission import ADMIT_CHAIN, SETS
+from sampan.network.ports.foreign_chains import Chains, closes
+from sampan.network.ports.forward_order import OUR_PREFIX, USER_CHAIN
+
+REMEDY = 'publish on 127.0.0.1, or put "publish-mode": "firewall" into daemon.json and restart'
+
+_INPUT = 1  # NF_INET_LOCAL_IN
+_GET_ELEMENTS = 13  # NFT_MSG_GETSETELEM
+_PROTOCOLS = {socket.IPPROTO_TCP: "tcp", socket.IPPROTO_UDP: "udp", socket.IPPROTO_SCTP: "sctp"}
+_UFW_SETTINGS = Path("/etc/ufw/ufw.conf")
+_MOST_NAMED = 10
+
+
+def describe_exposure(table: str = "") -> str:
+    """Return a sentence on the ports that are open in spite of a firewall, or "" if there are none.
+
+    `table` is one engine's; by default all engines count. Blocks, and needs root.
+    """
+    chains = nfchains.list_chains()
+    ungated = [
+        chain
+        for chain in chains
+        if chain.name == "publish" and chain.beside(ADMIT_CHAIN) not in chains
+        if (chain.table == table if table else chain.table.startswith(OUR_PREFIX))
+    ]
+    ports = sorted({port for chain in ungated for port in _list_public_ports(chain)})
+    if not ports or not (firewall := _name_firewall(chains)):
+        return ""
+    names = ", ".join(f"{number}/{proto}" for number, proto in ports[:_MOST_NAMED])
+    more = f" and {len(ports) - _MOST_NAMED} more" if len(ports) > _MOST_NAMED else ""
+    has_rules = len(nfchains.list_rules(Chain("ip", "filter", USER_CHAIN))) > 0
+    unless = f", unless your rules in {USER_CHAIN} close them" if has_rules else ""
+    return f"Published ports are open in spite of {firewall}{unless}: {names}{more}"
+
+
+def _name_firewall(chains: Chains) -> str:
+    """Return the name of the firewall that guards the host's own ports; "" if none does."""
+    if Chain("ip", "filter", "ufw-user-input") in chains:
+        return "ufw"
+    if any(chain.table == "firewalld" for chain in chains):
+        return "firewalld"
+    with suppress(OSError):  # nftables doesn't show the rules of iptables-legacy
+        if b"ENABLED=yes" in _UFW_SETTINGS.read_bytes().splitlines():
+            return "ufw"
+    for chain, hook in chains.items():
+        if hook and hook.number == _INPUT and closes(nfchains.list_rules(chain), hook):
+            return f"the firewall's chain {chain.name}"
+    return ""
+
+
+def _list_public_ports(chain: Chain) -> Iterator[tuple[int, str]]:
+    """Yield number and protocol of the ports in the chain's table that aren't on loopback."""
+    for name in SETS:
+        which = pack_text(1, chain.table) + pack_text(2, name)
+        for _, data in nf.ask(_GET_ELEMENTS, nf.FAMILIES[chain.family], which):
+            for _, element in attributes(dict(attributes(data)).get(3, b"")):
+                key = dict(attributes(dict(attributes(element))[1]))[1]
+                address, proto, port = key[:-8], key[-8], key[-4:-2]  # each padded to four bytes
+                if not (address and ip_address(address).is_loopback):
+                    yield int.from_bytes(port), _PROTOCOLS[proto]
