@@ -13,7 +13,7 @@ from sampan.daemon.configuration.config import DaemonConfig
 from sampan.daemon.containers import ContainerWiring
 from sampan.daemon.core import Core
 from sampan.daemon.images import ImageWiring, make_registry_settings
-from sampan.daemon.internet import advise_on_firewall
+from sampan.daemon.internet.firewall import advise_on_firewall
 from sampan.daemon.jobs import start_jobs
 from sampan.daemon.mechanisms import Mechanisms
 from sampan.daemon.swarm_seat import SwarmSeat

@@ -1,4 +1,4 @@
-"""The wiring of what a server on the internet needs."""
+"""The advice on published ports that the host's firewall has no say in."""
 
 from sampan.daemon.core import Core
 from sampan.engine.events import Advice
