@@ -106,6 +106,9 @@ job run | jobs:RUN | - | Run a job now
 job runs | jobs:RUNS | - | List the runs of a job
 job unpause | jobs:UNPAUSE | - | Resume the schedule of jobs
 job wait | jobs:WAIT | - | Wait for a job's run, and exit with its code
+socket create | system.sockets:CREATE | - | Make a restricted socket for a program of the host
+socket ls | system.sockets:LS | - | List restricted sockets
+socket rm | system.sockets:RM | - | Remove restricted sockets
 trash empty | volumes.trash:EMPTY | - | Delete what is in the trash for good
 trash ls | volumes.trash:LS | - | List removed containers, volumes and networks
 trash restore | volumes.trash:RESTORE | - | Bring something back from the trash
@@ -287,6 +290,7 @@ GROUPS = {
     "plugin": "List plugins",
     "secret": "Manage Swarm secrets",
     "service": "Manage Swarm services",
+    "socket": "Manage restricted sockets of the API",
     "stack": "Manage Swarm stacks",
     "swarm": "Manage Swarm",
     "system": "Manage Sampan",

@@ -9,7 +9,7 @@ from msgspec import Struct
 
 from sampan.daemon.configuration.config import DaemonConfig
 from sampan.daemon.core import Core
-from sampan.daemon.listeners import find_own_socket
+from sampan.daemon.listeners import list_own_sockets
 from sampan.daemon.mechanisms import Mechanisms, make_name_settings
 from sampan.engine.containers.create.create import Creator
 from sampan.engine.containers.create.host_binds import HostBinds
@@ -48,6 +48,8 @@ from sampan.engine.containers.views.inspect import Inspector
 from sampan.engine.containers.views.listing import Lister
 from sampan.engine.containers.views.stats import Stats
 from sampan.engine.containers.views.top import Top
+from sampan.engine.sockets.container_sockets import ContainerSockets
+from sampan.engine.sockets.listening import SocketListeners
 from sampan.errors import InvalidArgument
 from sampan.lib.ids import ContainerId
 from sampan.lib.text.textfile import decode_text
@@ -126,6 +128,12 @@ class ContainerWiring:
             handover=ContainerHandover(**shared, networking=self._networking),
         )
 
+    async def restore(self) -> None:
+        """Take over an earlier daemon's containers, and settle its replacements."""
+        await self.restorer.restore()
+        if any(one.succession for one in self._core.containers.list()):
+            await self.replacer.recover()
+
     def reconfigure(self, config: DaemonConfig) -> None:
         """Take over the reloaded defaults of containers."""
         self.lifecycle.creator.defaults = _read_defaults(config, self._parts)
@@ -151,6 +159,12 @@ class ContainerWiring:
             remapping=remapping,
         )
         self._networking = Networking(**self._shared, service=parts.network, remapping=remapping)
+        listeners = SocketListeners(
+            exec_root=core.instance.exec_root,
+            full=list_own_sockets(core.config.hosts),
+            background=core.background,
+        )
+        self.sockets = ContainerSockets(**self._shared, listeners=listeners, remapping=remapping)
         self._etc_files = EtcFiles(paths=core.paths, names=make_name_settings(core.config))
 
     def _is_shifted(self, identifier: ContainerId) -> bool:
@@ -168,6 +182,7 @@ class ContainerWiring:
             volumes=VolumeMounts(**shared, store=parts.volume_store),
             networking=self._networking,
             shm=SharedMemory(**shared, remapping=parts.remapping),
+            sockets=self.sockets,
             tasks=parts.tasks,
             task_files=TaskFiles(paths=core.paths, runtimes=parts.runtimes),
         )
@@ -247,8 +262,9 @@ class ContainerWiring:
             host_binds=HostBinds(
                 data_root=core.instance.data_root,
                 exec_root=core.instance.exec_root,
-                socket=find_own_socket(core.config.hosts),
+                socket=next(iter(self.sockets.listeners.full), None),
             ),
+            sockets=self.sockets,
             facts=parts.facts,
             runtimes=parts.runtimes,
             defaults=_read_defaults(core.config, parts),

@@ -96,17 +96,18 @@ def open_listeners(hosts: tuple[str, ...], group: str, *, tcp_port: int = PLAIN_
     return Listeners(tuple(sockets), tuple(files))
 
 
-def find_own_socket(hosts: tuple[str, ...]) -> Path | None:
-    """Return the path of the first unix socket among `hosts`, which must be open already."""
+def list_own_sockets(hosts: tuple[str, ...]) -> tuple[Path, ...]:
+    """Return the paths of the unix sockets among `hosts`, which must be open already."""
+    found = []
     for host in hosts:
         if host.startswith("unix://"):
-            return Path(host.removeprefix("unix://"))
-        if host.startswith("fd://"):
-            held = socket.socket(fileno=os.dup(SYSTEMD_FIRST))
-            with held:
-                if held.family == socket.AF_UNIX:
-                    return Path(held.getsockname())
-    return None
+            found.append(Path(host.removeprefix("unix://")))
+        elif host.startswith("fd://"):
+            for number in range(int(os.environ.get("LISTEN_FDS", "1"))):
+                with socket.socket(fileno=os.dup(SYSTEMD_FIRST + number)) as held:
+                    if held.family == socket.AF_UNIX:
+                        found.append(Path(held.getsockname()))
+    return tuple(found)
 
 
 def _open_unix(path: Path, group: str) -> socket.socket:

@@ -23,6 +23,7 @@ from sampan.daemon.containers import ContainerWiring
 from sampan.daemon.core import Core, count_objects, make_core, open_storage
 from sampan.daemon.garbage_collection import collect_garbage
 from sampan.daemon.instance import Instance
+from sampan.daemon.internet.sockets import open_sockets, serve_sockets
 from sampan.daemon.listeners import open_tcp
 from sampan.daemon.machine_end import is_machine_stopping
 from sampan.daemon.mechanisms import (
@@ -42,6 +43,7 @@ from sampan.logs import drivers as log_drivers
 from sampan.runtime import subids
 from sampan.runtime.runtimes import read_version
 from sampan.server.app import ApiServer
+from sampan.server.restricted.routes import make_socket_routes
 from sampan.server.routers.events import EventsRouter
 from sampan.server.routers.system import SystemRouter
 
@@ -105,9 +107,8 @@ class Daemon:
         stack.push_async_callback(core.background.aclose)
 
         containers = ContainerWiring(core, parts)
-        await containers.restorer.restore()
-        if any(one.succession for one in core.containers.list()):
-            await containers.replacer.recover()
+        host_sockets = await open_sockets(core, containers.sockets)
+        await containers.restore()
         self._core, self._parts, self._containers = core, parts, containers
         stack.push_async_callback(self._stop_containers)
         self._swarm = SwarmSeat(
@@ -130,17 +131,15 @@ class Daemon:
             on_client=parts.tasks.warm_up,
             list_devices=lambda: workers.run(containers.additions.list_devices),
         )
+        routes = [*system.routes(), *EventsRouter(events=core.events).routes()]
         self.server = ApiServer(
-            [
-                *system.routes(),
-                *EventsRouter(events=core.events).routes(),
-                *containers.make_routes(),
-            ],
+            [*routes, *containers.make_routes(), *make_socket_routes(host_sockets)],
             more_follow=True,
             experimental=config.experimental,
             observe=metrics.observe if metrics else None,
         )
         stack.push_async_callback(self.server.close)
+        serve_sockets(core, containers.sockets, self.server)
         stack.callback(core.events.close)
         stack.push_async_callback(self._swarm.close)
         if self._swarm.is_member:

@@ -23,6 +23,8 @@ UPDATE_SETTING = "org.sampan.update."  # and a key of `x-sampan.update`
 UPDATE_WINDOW = "org.sampan.update-window"
 COOLDOWN = "org.sampan.cooldown"
 ALERTS = "org.sampan.alerts"
+SOCKET = "org.sampan.socket"
+SOCKET_LEVELS = ("discover", "watch", "restart")  # each includes those before it
 TRASH = "org.sampan.trash"
 BACKUP = "org.sampan.backup"
 BACKUP_DUMP = "org.sampan.backup.dump"
@@ -109,6 +111,7 @@ KNOWN: Mapping[str, KnownLabel] = {
     f"{UPDATE_SETTING}share-volumes": KnownLabel((CONTAINER,), SWITCH),
     **{UPDATE_SETTING + key: _SPAN for key in ("drain", "timeout", "monitor")},
     ALERTS: KnownLabel((CONTAINER, TASK, SERVICE), SWITCH),
+    SOCKET: KnownLabel((CONTAINER, TASK), SOCKET_LEVELS, restricts=True),
     TRASH: KnownLabel((CONTAINER, VOLUME, NETWORK), SWITCH),
     BACKUP: KnownLabel((CONTAINER, VOLUME), SWITCH),
     BACKUP_DUMP: KnownLabel(

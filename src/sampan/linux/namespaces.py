@@ -6,11 +6,14 @@ soon as nobody else holds it; the kernel then takes its interfaces away in the b
 
 `enter_netns` moves the *calling thread* and back again; whatever it opens inside (sockets,
 /proc/sys) belongs to that namespace for good. Don't await inside it.
+
+No thread can come back from a container's mount namespace: `act_in_mounts_of` uses up a new one.
 """
 
 import errno
 import os
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
@@ -111,3 +114,22 @@ def remove_netns(path: Path) -> None:
         unmount(path, lazy=True)
         with suppress(FileNotFoundError):
             path.unlink()
+
+
+def act_in_mounts_of(pid: int, act: Callable[[], None]) -> None:
+    """Call `act` in the mount namespace of `pid`, unless that has ended. Raises OSError."""
+    try:
+        namespace = os.open(f"/proc/{pid}/ns/mnt", os.O_RDONLY | os.O_CLOEXEC)
+    except FileNotFoundError:
+        return
+
+    def enter() -> None:
+        libc.unshare(libc.CLONE_FS)
+        libc.setns(namespace, libc.CLONE_NEWNS)
+        act()
+
+    try:
+        with ThreadPoolExecutor(1, "mounts") as thread:  # which stays in that namespace
+            thread.submit(enter).result()
+    finally:
+        os.close(namespace)

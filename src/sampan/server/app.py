@@ -1,9 +1,9 @@
 """The API server: from a parsed HTTP request to its handler and back.
 
 Built on aiohttp's low-level server: no router, no middlewares, no access log of its own. Each
-request goes through version negotiation, the route table, the handler, the error map; every
-response carries the engine's headers. Handlers aren't cancelled when a client goes away: a
-`stop` that has begun is finished. Streams watch for that themselves (streams.py).
+request goes through version negotiation, the route table, a restricted socket's level, the handler
+and the error map; every response carries the engine's headers. Handlers aren't cancelled when a
+client goes away: a `stop` that has begun is finished. Streams watch for that (streams.py).
 """
 
 import asyncio
@@ -23,11 +23,13 @@ from aiohttp.http_parser import RawRequestMessage
 from aiohttp.streams import StreamReader
 
 from sampan.engine.causes import serving
+from sampan.engine.sockets.listening import SocketAccess
 from sampan.errors import SampanError, Unavailable
 from sampan.lib.spans import span
 from sampan.server.call import BODY_LIMIT_BYTES, EngineCall
 from sampan.server.connection import ClientConnection, Hangups, NoResponse
 from sampan.server.errors import PageNotFound, convert_error, find_status, make_error_response
+from sampan.server.restricted.levels import restrict
 from sampan.server.routes import EngineRoute, RouteTable
 from sampan.server.tls import TlsLink
 from sampan.wire.versions import MAXIMUM, REPORTED_VERSION, split_path
@@ -80,9 +82,17 @@ class _ConnectionServer(web.Server):
         for connection in cast("list[ClientConnection]", self.connections):
             connection.leave()
 
-    def __call__(self) -> ClientConnection:
+    def disconnect(self, access: SocketAccess) -> None:
+        """Disconnect the clients of one restricted socket."""
+        for connection in cast("list[ClientConnection]", self.connections):
+            if connection.access is access:
+                connection.leave()
+                connection.force_close()
+
+    def __call__(self, access: SocketAccess | None = None) -> ClientConnection:
         return ClientConnection(
             self,
+            access=access,
             hangups=self.hangups,
             loop=asyncio.get_running_loop(),
             access_log=None,
@@ -132,10 +142,25 @@ class ApiServer:
 
         `tls` is called for each connection, so certificates may be replaced at any time.
         """
-        loop = asyncio.get_running_loop()
         make: Callable[[], asyncio.Protocol] = self._server
         if tls is not None:
             make = partial(_make_tls_link, tls, self._server)
+        await self._accept(listener, make)
+
+    async def serve_restricted(self, listener: socket.socket, access: SocketAccess) -> None:
+        """Answer clients within a level until cancelled, and then disconnect them."""
+        server = await self._accept(listener, partial(self._server, access))
+        try:
+            await asyncio.Event().wait()
+        finally:
+            server.close()
+            self._listeners.remove(server)
+            self._server.disconnect(access)
+
+    async def _accept(
+        self, listener: socket.socket, make: Callable[[], asyncio.Protocol]
+    ) -> asyncio.Server:
+        loop = asyncio.get_running_loop()
         if listener.family == socket.AF_UNIX:
             # the file isn't ours to remove when systemd made it; Python 3.13 would
             keep: dict[str, Any] = {"cleanup_socket": False} if sys.version_info >= (3, 13) else {}
@@ -143,6 +168,7 @@ class ApiServer:
         else:
             server = await loop.create_server(make, sock=listener, backlog=BACKLOG)
         self._listeners.append(server)
+        return server
 
     async def close(self) -> None:
         """Stop accepting, end streams, give other calls in flight some seconds, cancel them."""
@@ -197,9 +223,11 @@ class ApiServer:
             found = self._table.find(request.method, path, version)
         if found is None:
             raise PageNotFound
+        route, params = found
+        if access := cast("ClientConnection", request.protocol).access:
+            route = restrict(route, path, access)
         if request.headers.get("Expect", "").lower() == "100-continue":
             _invite_body(request)
-        route, params = found
         is_filling = route.method in {"POST", "PUT"} and path.rpartition("/")[2] in _FILLING
         if is_filling and self.ensure_room and not path.startswith(("/trash/", "/exec/")):
             await self.ensure_room()

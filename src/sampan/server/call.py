@@ -60,6 +60,11 @@ class EngineCall(Struct, frozen=True):
         return cast("ClientConnection", self.request.protocol)
 
     @property
+    def is_restricted(self) -> bool:
+        """True for a restricted socket's call, whose answer must not show any environment."""
+        return self.connection.access is not None
+
+    @property
     def gone(self) -> asyncio.Future[None]:
         """Return a future that completes when the client has disconnected."""
         return self.connection.gone

@@ -25,6 +25,7 @@ from aiohttp import web
 from aiohttp.http import HttpProcessingError
 
 from sampan.engine.causes import Cause
+from sampan.engine.sockets.listening import SocketAccess
 from sampan.lib.log import fields
 from sampan.server.gate import UpgradeGate
 
@@ -82,11 +83,13 @@ class ClientConnection(web.RequestHandler):
         server: web.Server,
         *,
         hangups: Hangups,
+        access: SocketAccess | None = None,
         loop: asyncio.AbstractEventLoop,
         **settings: Any,
     ) -> None:
         super().__init__(server, loop=loop, **settings)
         self.hangups = hangups
+        self.access = access  # of a restricted socket
         self.gone: asyncio.Future[None] = loop.create_future()
         self._gate = UpgradeGate()
         self._is_awaited = False  # by a thread: inlet.py, outlet.py
@@ -120,7 +123,9 @@ class ClientConnection(web.RequestHandler):
         """Return the client as the cause of events: its user and program, or its address."""
         if self._cause is None:
             peer = self._socket.get_extra_info("peername")
-            if isinstance(peer, tuple):
+            if self.access:
+                self._cause = Cause(f"{self.access.name} (socket {self.access.level})")
+            elif isinstance(peer, tuple):
                 subject = (self._socket.get_extra_info("peercert") or {}).get("subject", ())
                 name = dict(pair for part in subject for pair in part).get("commonName", "")
                 self._cause = Cause(address=str(peer[0]), certificate=name)

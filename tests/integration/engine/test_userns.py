@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from integration.harness import Engine
+from integration.harness import Engine, eventually
 
 REMAPPED = ("--userns-remap", "700000-765535")
 FIRST = 700000
@@ -139,3 +139,11 @@ def test_switching_loses_nothing(mapped):
     assert users(mapped, "cc", "pp") == [FIRST, 0]
     assert mapped.docker("exec", "cc", "stat", "-c", "%u", "/two").stdout == "0\n"
     assert mapped.docker("logs", "cc").stdout.split() == ["0"] * 4
+
+
+def test_a_restricted_socket_belongs_to_the_containers_root(mapped):
+    place = "/var/run/docker.sock"
+    mapped.start_idle("proxy", "-v", f"{mapped.socket}:{place}", "-l", "org.sampan.socket=watch")
+    mapped.restart()
+    facts = ("exec", "proxy", "stat", "-c", "%F %u %h", place)
+    eventually(lambda: mapped.docker(*facts, check=False).stdout == "socket 0 1\n")

@@ -35,6 +35,8 @@ mkdir /run/lock /run/dbus
 class Server(Engine):
     """An engine on a machine of its own. `place` is its network, `visitor` the second machine."""
 
+    command = (str(SAMPAN),)  # of the daemon
+
     def __init__(self, *options):
         super().__init__(*options)
         self.ending = ExitStack()
@@ -55,7 +57,7 @@ class Server(Engine):
         assert holder.stdout.readline()
         self.entering = ["nsenter", "--target", str(holder.pid), "--mount", "--net"]
         self.program = write_script(
-            self.home / "sampan", f'exec {shlex.join(self.entering)} {SAMPAN} "$@"'
+            self.home / "sampan", f'exec {shlex.join([*self.entering, *self.command])} "$@"'
         )
         (self.home / "changes").mkdir()
         self.shell(_PREPARATION.format(changes=self.home / "changes", firewalls=FIREWALLS))

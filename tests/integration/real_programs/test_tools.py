@@ -156,7 +156,7 @@ def test_act_runs_a_workflow(tool, engine, image, tmp_path):
     assert engine.docker("ps", "-aq", "-f", "name=act-").stdout == ""
 
 
-def test_traefik_routes_to_containers_and_services():
+def test_traefik_routes_to_containers_and_services_through_a_restricted_socket():
     def serve(name: str) -> tuple[str, ...]:
         return (
             *("--name", name, "--network", "edge", "--stop-signal", "KILL"),
@@ -182,6 +182,7 @@ def test_traefik_routes_to_containers_and_services():
             *("run", "-d", "--name", "traefik", "--network", "edge", "-p", "8000:80"),
             *("-v", "/lib:/lib:ro", "-v", "/lib64:/lib64:ro"),  # for its loader
             *("-v", f"{CONDA}/traefik:/traefik:ro", "-v", f"{node.socket}:/var/run/docker.sock"),
+            *("--label", "org.sampan.socket=discover"),
             *(BUSYBOX, "/traefik", "--global.checknewversion=false", "--providers.docker"),
             *("--providers.swarm.refreshseconds=1s", "--providers.providersthrottleduration=0"),
         )

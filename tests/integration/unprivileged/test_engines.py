@@ -124,6 +124,17 @@ def test_names_and_ports_work_and_outlast_a_killed_daemon(machine):
     assert not is_served(machine, "127.0.0.1:8080")
 
 
+def test_mounted_sockets_outlast_a_killed_daemon(machine):
+    mount = ("-v", f"{machine.socket}:/var/run/docker.sock")
+    machine.sampan("run", "-d", "--name=full", *mount, *WEB)
+    machine.sampan("run", "-d", "--name=proxy", "-l", "org.sampan.socket=watch", *mount, *WEB)
+    machine.restart()
+    links = ("stat", "-c", "%h", "/var/run/docker.sock")  # a dead one has none
+    eventually(lambda: machine.sampan("exec", "proxy", *links, check=False).stdout == "1\n")
+    assert machine.sampan("exec", "full", *links).stdout == "1\n"
+    machine.sampan("rm", "-f", "full", "proxy")
+
+
 def test_limits_and_pauses_work_in_lxc(lxc):
     script = "cat /sys/fs/cgroup/pids/pids.max 2>/dev/null || cat /sys/fs/cgroup/pids.max"
     assert run(lxc, "--pids-limit=33", script=script) == "33\n"

@@ -8,8 +8,7 @@ one lies on top of the old.
 
 import errno
 import os
-from collections.abc import Callable, Sequence
-from concurrent.futures import ThreadPoolExecutor
+from collections.abc import Sequence
 from pathlib import Path
 
 from sampan.daemon.tasks.payloads import Payload
@@ -17,6 +16,7 @@ from sampan.errors import SystemFailed
 from sampan.linux import libc
 from sampan.linux.beneath import open_regular_beneath
 from sampan.linux.mounts import unmount
+from sampan.linux.namespaces import act_in_mounts_of
 from sampan.swarm.agent.container_spec import PlacedFile
 
 
@@ -25,7 +25,7 @@ def list_stale(pid: int, found: Sequence[Payload]) -> list[int]:
     roots: list[int] = []
     try:
         # not /proc/PID/root: the program may have gone into a folder of its own (chroot)
-        _act_inside(pid, lambda: roots.append(os.open("/", os.O_PATH | os.O_CLOEXEC)))
+        act_in_mounts_of(pid, lambda: roots.append(os.open("/", os.O_PATH | os.O_CLOEXEC)))
         return [
             number
             for root in roots
@@ -59,31 +59,12 @@ def replace_files(pid: int, files: Sequence[PlacedFile]) -> None:
 
     try:
         trees += (_clone(file.host_path) for file in files)
-        _act_inside(pid, mount)
+        act_in_mounts_of(pid, mount)
     except OSError as error:
         raise SystemFailed(error) from error
     finally:
         for tree in trees:
             os.close(tree)
-
-
-def _act_inside(pid: int, act: Callable[[], None]) -> None:
-    """Call `act` in the mount namespace of `pid`, unless that has ended. Raises OSError."""
-    try:
-        namespace = os.open(f"/proc/{pid}/ns/mnt", os.O_RDONLY | os.O_CLOEXEC)
-    except FileNotFoundError:
-        return
-
-    def enter() -> None:
-        libc.unshare(libc.CLONE_FS)
-        libc.setns(namespace, libc.CLONE_NEWNS)
-        act()
-
-    try:
-        with ThreadPoolExecutor(1, "renew-files") as thread:  # which stays in that namespace
-            thread.submit(enter).result()
-    finally:
-        os.close(namespace)
 
 
 def _clone(path: str) -> int:

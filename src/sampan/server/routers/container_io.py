@@ -69,7 +69,7 @@ class ContainerIoRouter:
             stderr=call.flag("stderr"),
             follow=call.flag("follow"),
             timestamps=call.flag("timestamps"),
-            details=call.flag("details"),
+            details=call.flag("details") and not call.is_restricted,  # `--log-opt env`
             tail=parse_tail(call.text("tail")),
             since_ns=read_moment_ns(call, "since"),
             until_ns=read_moment_ns(call, "until") if call.version >= ApiVersion(1, 35) else 0,

@@ -12,6 +12,7 @@ from sampan.errors import InvalidArgument
 from sampan.lib.go import gotime
 from sampan.server import streams
 from sampan.server.call import JSON, EngineCall
+from sampan.server.restricted.redaction import redact_event
 from sampan.server.routes import EngineRoute
 from sampan.wire import recent
 from sampan.wire.events import make_event_message
@@ -54,7 +55,8 @@ class EventsRouter:
         async def send() -> AsyncIterator[bytes]:
             async with aclosing(self._follow(since_ns, until_ns)) as batches:
                 async for batch in batches:
-                    found = [one for one in batch if matches_filters(one, wanted)]
+                    shown = map(redact_event, batch) if call.is_restricted else batch
+                    found = [one for one in shown if matches_filters(one, wanted)]
                     if found:
                         yield b"".join(begin + self._encode(event, repeats) for event in found)
                         await call.connection.flush()  # so unread events cost next to nothing

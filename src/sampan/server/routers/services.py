@@ -74,4 +74,5 @@ def _read_log_request(call: EngineCall) -> "LogRequest":
         since_ns=read_moment_ns(call, "since"),
         until_ns=read_moment_ns(call, "until"),
     )
-    return LogRequest(options, timestamps=call.flag("timestamps"), details=call.flag("details"))
+    timestamps, details = call.flag("timestamps"), call.flag("details")
+    return LogRequest(options, timestamps, details, attributes=not call.is_restricted)

@@ -40,11 +40,12 @@ class LogSource(Protocol):
 
 
 class LogRequest(Struct, frozen=True):
-    """A client's request: `options` select records, the other two say how to write them."""
+    """A client's request: `options` select records, the others say how to write them."""
 
     options: TaskLogOptions
     timestamps: bool = False
     details: bool = False
+    attributes: bool = True  # the details include those of `--log-opt env` and its like
 
 
 class Logs:
@@ -120,7 +121,7 @@ class _Writer:
         if task is None:
             return b""
         details = {
-            **line.details,
+            **(line.details if self._request.attributes else {}),
             f"{LABEL}.node.id": task.node_id,
             f"{LABEL}.service.id": task.service_id,
             f"{LABEL}.task.id": task.id,

@@ -33,12 +33,13 @@ from sampan.engine.containers.spec.seccomp_choice import BUILTIN, UNCONFINED
 from sampan.engine.containers.spec.user_namespace import NO_REMAPPING, Remapping
 from sampan.engine.containers.verb import ContainerVerb
 from sampan.engine.definitions.own_settings import read_own_settings
+from sampan.engine.sockets.container_sockets import ContainerSockets
 from sampan.engine.volumes import Volumes
 from sampan.errors import InvalidArgument, SystemFailed
 from sampan.lib.concurrency.cleanup import run_shielded
 from sampan.lib.go import gotime
 from sampan.lib.ids import ContainerId, random_id, short
-from sampan.lib.labels import CONTAINER, UPDATE, check_labels, list_ignored, read_labels
+from sampan.lib.labels import CONTAINER, SOCKET, UPDATE, check_labels, list_ignored, read_labels
 from sampan.linux.beneath import resolve_beneath
 from sampan.logs import drivers
 from sampan.network.model import BRIDGE, HOST, NONE
@@ -78,6 +79,7 @@ class Creator(ContainerVerb, kw_only=True):
     volumes: Volumes
     networking: Networking
     host_binds: HostBinds
+    sockets: ContainerSockets
     facts: HostLimits
     runtimes: Runtimes
     defaults: Defaults
@@ -127,6 +129,8 @@ class Creator(ContainerVerb, kw_only=True):
         warnings: list[str] = []
         if plans:
             plans, warnings = await self.workers.run(self._settle_binds, plans, read_only_below)
+        if SOCKET in container.own_labels:  # its socket stands in for no missing one
+            warnings = await self.sockets.check(container, plans)
         warnings += self._check_host(container.host)
         if container.host.NetworkMode == HOST and container.host.PortBindings:
             warnings.append("Published ports are discarded when using host network mode")

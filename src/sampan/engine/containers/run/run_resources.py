@@ -14,12 +14,13 @@ from typing import Any
 from msgspec import Struct, field
 
 from sampan.engine.containers.create.image_mounts import ImageMounts
-from sampan.engine.containers.record import Container
+from sampan.engine.containers.record import Container, MountPoint
 from sampan.engine.containers.run.networking import Connected, Networking
 from sampan.engine.containers.run.rootfs import RootFilesystems
 from sampan.engine.containers.run.shm import SharedMemory, is_shareable
 from sampan.engine.containers.run.volume_mounts import VolumeMounts
 from sampan.engine.containers.spec.task import TaskFiles
+from sampan.engine.sockets.container_sockets import ContainerSockets
 from sampan.lib.concurrency.cleanup import run_shielded
 from sampan.lib.spans import span
 from sampan.lib.structs import Collaborator
@@ -34,6 +35,7 @@ class Acquired(Struct, frozen=True):
     rootfs: Path
     connected: Connected
     task: ContainerTask
+    mounts: tuple[MountPoint, ...]  # the record's, with a restricted socket in its place
 
 
 class RunResources(Collaborator, kw_only=True):
@@ -42,6 +44,7 @@ class RunResources(Collaborator, kw_only=True):
     volumes: VolumeMounts
     networking: Networking
     shm: SharedMemory
+    sockets: ContainerSockets
     tasks: TaskService
     task_files: TaskFiles
     _hierarchies: HierarchyMounts = field(default_factory=HierarchyMounts)
@@ -66,10 +69,12 @@ class RunResources(Collaborator, kw_only=True):
             shm = self.shm.acquire(container)
             works.append(self._get("shm", undo, shm, self.shm.release, container))
         rootfs, connected, task, *_ = await together(*works)
-        return Acquired(rootfs, connected, task)
+        undo.callback(self.sockets.release, container)
+        return Acquired(rootfs, connected, task, await self.sockets.acquire(container))
 
     async def disconnect(self, container: Container) -> None:
-        """Free a run's addresses, names and ports, given its record from before the end."""
+        """Free a run's addresses, names, ports and socket, given its record from before the end."""
+        self.sockets.release(container)
         await run_shielded(partial(self.networking.disconnect, container), what="disconnect")
 
     async def release(self, container: Container) -> None:

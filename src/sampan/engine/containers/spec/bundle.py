@@ -75,7 +75,8 @@ class BundleWriter(ContainerVerb, kw_only=True):
         Raises UnknownUser, NoSuchDevice, Conflict (a container that it needs doesn't run).
         """
         config = self._resolve_config(container)
-        container = replace(container, config=config, networks=acquired.connected.networks)
+        networks = acquired.connected.networks
+        container = replace(container, config=config, networks=networks, mounts=acquired.mounts)
         link_facts = self._resolve_links(container)
         resolver = Namespaces(registry=self.registry, paths=self.paths, remapping=self.remapping)
         namespaces = resolver.resolve(container, acquired.connected.netns)

@@ -1,0 +1,53 @@
+"""`socket create | ls | rm`: restricted sockets for programs of the host."""
+
+from sampan.cli.command import Command, Exit
+from sampan.cli.context import Context
+from sampan.cli.each import for_each
+from sampan.cli.flags import Flag, Flags
+from sampan.cli.hints import Any
+from sampan.cli.output import Listing
+from sampan.client.exchange import quote
+
+_PATH = "/sampan/sockets"
+_COLUMNS: dict[str, Any] = {
+    "Name": ("NAME", lambda item: item["Name"]),
+    "Level": ("LEVEL", lambda item: item["Level"]),
+    "Group": ("GROUP", lambda item: item.get("Group", "")),
+    "Path": ("PATH", lambda item: item["Path"]),
+}
+
+
+def run_create(context: Context, flags: Flags, names: list[str]) -> None:
+    if not flags.text("for"):
+        raise Exit(1, "name the level: --for discover, watch or restart")
+    asked = {"Name": names[0], "Level": flags.text("for"), "Group": flags.text("group")}
+    context.out(f"{context.client.post(_PATH, body=asked)['Path']}\n")
+
+
+def run_ls(context: Context, flags: Flags, _arguments: list[str]) -> None:
+    format_text = "{{.Name}}" if flags.on("quiet") else flags.text("format")
+    listing = Listing("*formatter.socketContext", _COLUMNS, tuple(_COLUMNS))
+    context.out(listing.text(context.client.get(_PATH), format_text))
+
+
+def run_rm(context: Context, _flags: Flags, names: list[str]) -> int:
+    return for_each(context, names, lambda name: context.client.delete(f"{_PATH}/{quote(name)}"))
+
+
+CREATE = Command(
+    run_create,
+    "[OPTIONS] NAME",
+    flags=(
+        Flag("--for string", "Level: discover, watch or restart"),
+        Flag("--group string", "Group that may use it (default: that of the ordinary socket)"),
+    ),
+)
+LS = Command(
+    run_ls,
+    "[OPTIONS]",
+    flags=(
+        Flag("--format string", "Format output: table, json, or a Go template"),
+        Flag("-q, --quiet", "Only display names"),
+    ),
+)
+RM = Command(run_rm, "NAME [NAME...]")

@@ -1,0 +1,1 @@
+"""Restricted sockets of the API, for containers and for programs of the host."""

@@ -1,0 +1,129 @@
+"""The API's socket in containers: restricted by a label, and alive after a restart of the daemon.
+
+A container's record keeps the mount as it was asked for. With `org.sampan.socket`, each start
+checks that no other way leads to a full socket, opens a socket for this run, and mounts that
+instead. So the restriction follows the label through updates, undo, a restore and a reboot.
+"""
+
+import logging
+import os
+from collections.abc import Sequence
+from pathlib import Path
+
+from msgspec.structs import replace
+
+from sampan.engine.containers.create.host_binds import DOCKER_SOCKETS, PRIVATE
+from sampan.engine.containers.create.mounts import MountPlan
+from sampan.engine.containers.record import Container, MountPoint
+from sampan.engine.containers.spec.user_namespace import Remapping
+from sampan.engine.containers.verb import ContainerVerb
+from sampan.engine.sockets.listening import SocketAccess, SocketListeners
+from sampan.errors import SystemFailed
+from sampan.lib.labels import CONTAINER, SOCKET, check_labels
+from sampan.lib.log import fields
+
+log = logging.getLogger(__name__)
+
+
+class ContainerSockets(ContainerVerb, kw_only=True):
+    listeners: SocketListeners
+    remapping: Remapping
+
+    async def check(self, container: Container, plans: Sequence[MountPlan]) -> list[str]:
+        """Check a new container that has the label, and return warnings. Raises InvalidArgument."""
+        devices = [(plan.options or {}).get("device", "") for plan in plans]
+        points = [plan.point for plan in plans]
+        if await self.workers.run(self._check, container, points, devices):
+            return []
+        return [f"label {SOCKET} has no effect: the container doesn't mount /var/run/docker.sock"]
+
+    async def acquire(self, container: Container) -> tuple[MountPoint, ...]:
+        """Return the mounts for a run whose volumes are mounted. Raises InvalidArgument."""
+        if SOCKET not in container.own_labels:
+            return container.mounts
+        check_labels(container.given_labels, CONTAINER)  # an older version has taken any level
+        found = await self.workers.run(self._check, container, container.mounts, ())
+        try:
+            source = str(self._open(container)) if found else ""
+        except OSError as error:
+            raise SystemFailed(error) from error
+        return tuple(
+            replace(point, source=source, propagation=PRIVATE) if point in found else point
+            for point in container.mounts
+        )
+
+    def release(self, container: Container) -> None:
+        if container.mounts and SOCKET in container.own_labels:
+            self.listeners.close(container.id)
+
+    def _check(
+        self, container: Container, points: Sequence[MountPoint], devices: Sequence[str]
+    ) -> list[MountPoint]:
+        """Return the mounts of the API's socket, if no other leads to it. Blocks."""
+        from sampan.engine.sockets.reach import check_reach  # few containers have the label
+
+        full = [*self.listeners.full, *map(Path, DOCKER_SOCKETS)]
+        found = _select_sockets(points, full)
+        others = [one.source for one in points if one.type != "image" and one not in found]
+        sources = [source for source in (*others, *devices) if source.startswith("/")]
+        check_reach(container.host, sources, full, self.paths.exec_root)
+        return found
+
+    def _open(self, container: Container) -> Path:
+        ids = self.remapping.ids(container)
+        name = container.succession.name if container.succession else container.name
+        access = SocketAccess(name, container.own_labels[SOCKET])
+        return self.listeners.open(container.id, access, uid=ids.root[0] if ids else 0)
+
+    def reopen(self) -> None:
+        """Listen for the containers that ran under the last daemon. Call before their restore."""
+        for container in self.registry.list():
+            if container.state.pid and container.mounts and SOCKET in container.own_labels:
+                try:
+                    self._open(container)
+                except OSError as error:
+                    log.warning(fields("socket.not_opened", id=container.id, reason=error))
+
+    async def remount_all(self) -> None:
+        """Replace the dead sockets in the containers that an earlier daemon has started."""
+        for known in self.registry.list():
+            for point in known.mounts:
+                if self._may_be_socket(known, point):
+                    container = self.registry.find(known.id)
+                    if container and container.state.pid:
+                        await self.workers.run(self._remount, container, point)
+
+    def _may_be_socket(self, container: Container, point: MountPoint) -> bool:
+        """Judge by names alone: other mounts may lie on a disk that doesn't answer."""
+        folder, _, name = point.source.rpartition("/")
+        return point.type == "bind" and (
+            name in {"docker.sock", *(path.name for path in self.listeners.full)}
+            or folder == str(self.listeners.folder)
+            or SOCKET in container.own_labels
+        )
+
+    def _remount(self, container: Container, point: MountPoint) -> None:
+        """Mount the present socket at `point`, if that is a mount of one of ours. Blocks."""
+        source, full = Path(point.source), self.listeners.full
+        if SOCKET in container.own_labels:
+            if not _select_sockets([point], [*full, *map(Path, DOCKER_SOCKETS)]):
+                return
+            source = self.listeners.folder / container.id
+        elif source.parent != self.listeners.folder and not _select_sockets([point], full):
+            return
+        from sampan.engine.sockets.remount import remount_socket
+
+        try:
+            remount_socket(container.state.pid, source, point.destination, rw=point.rw)
+        except OSError as error:
+            log.warning(fields("socket.not_mounted_again", container=container.name, reason=error))
+
+
+def _select_sockets(points: Sequence[MountPoint], sockets: Sequence[Path]) -> list[MountPoint]:
+    """Return the binds of these sockets, and those where ours stands in for dockerd's. Blocks."""
+    paths = {os.path.realpath(path) for path in sockets}
+    return [
+        point
+        for point in points
+        if point.type == "bind" and (point.asked_source or os.path.realpath(point.source) in paths)
+    ]

@@ -1,0 +1,58 @@
+"""Refuse a container with a restricted socket if it has another way to a full one.
+
+Folders are compared by device and inode, so links, bind mounts and volumes that bind a folder are
+all recognised. The check is made at creation and before each start, since these can change.
+"""
+
+import os
+from collections.abc import Iterable, Sequence
+from contextlib import suppress
+from pathlib import Path
+
+from sampan.errors import InvalidArgument
+from sampan.lib.labels import SOCKET
+from sampan.linux.mounts import list_mounts_below
+from sampan.wire.containers import HostSettings
+
+# Each opens the host's files without a mount: by the kernel, the disk, or a file's handle.
+_CAPABILITIES = ("ALL", "SYS_ADMIN", "SYS_MODULE", "SYS_RAWIO", "DAC_READ_SEARCH")
+
+
+class FullSocketInReach(InvalidArgument):
+    def __init__(self, way: str) -> None:
+        super().__init__(
+            f"label {SOCKET} can't restrict a container that could reach the full socket by {way}",
+            hint="remove that, or the label",
+        )
+
+
+def check_reach(
+    host: HostSettings, sources: Iterable[str], sockets: Sequence[Path], exec_root: Path
+) -> None:
+    """Raise FullSocketInReach if the settings or the mounts' `sources` lead to a socket. Blocks.
+
+    The exec root counts as a whole: it has the sockets of backups, monitors and other containers.
+    """
+    added = {name.upper().removeprefix("CAP_") for name in host.CapAdd or ()}
+    if host.Privileged:
+        raise FullSocketInReach("--privileged")
+    if host.PidMode:
+        raise FullSocketInReach("the processes that --pid shares")
+    if wide := [name for name in _CAPABILITIES if name in added]:
+        raise FullSocketInReach(f"--cap-add {wide[0]}")
+    guarded = [*sockets, exec_root, *([Path("/proc")] if "SYS_PTRACE" in added else [])]
+    ways = _identify(way for path in map(Path.resolve, guarded) for way in (path, *path.parents))
+    for source in sources:
+        is_inside = Path(os.path.realpath(source)).is_relative_to(exec_root.resolve())
+        if is_inside or ways & _identify(map(Path, (source, *list_mounts_below(Path(source))))):
+            raise FullSocketInReach(f"its mount of {source}")
+
+
+def _identify(paths: Iterable[Path]) -> set[tuple[int, int]]:
+    """Return device and inode of the paths that exist."""
+    found = set()
+    for path in paths:
+        with suppress(OSError):  # what root can't look at, no container can
+            facts = path.stat()
+            found.add((facts.st_dev, facts.st_ino))
+    return found

@@ -1,0 +1,43 @@
+"""Give a running container a socket that the daemon has bound anew.
+
+A mounted socket is an inode, and nobody can listen on that inode again once its daemon has ended.
+So the next daemon replaces the mount inside the container. That needs no process that outlives the
+daemon, and works for containers that an older version started.
+"""
+
+import os
+import stat
+from pathlib import Path, PurePosixPath
+
+from sampan.linux import libc
+from sampan.linux.beneath import open_beneath, resolve_beneath
+from sampan.linux.namespaces import act_in_mounts_of
+
+
+def remount_socket(pid: int, source: Path, destination: str, *, rw: bool) -> None:
+    """Mount `source` in the container of `pid`, unless a live socket is there. Blocks.
+
+    Raises OSError. Idempotent, also after a kill between the unmount and the mount.
+    """
+    with libc.clone_tree(source) as tree:
+        flags = 0 if rw else libc.MOUNT_ATTR_RDONLY
+        libc.mount_setattr(tree, "", libc.AT_EMPTY_PATH, set_=flags, propagation=libc.MS_PRIVATE)
+        act_in_mounts_of(pid, lambda: _replace(tree, destination))
+
+
+def _replace(tree: int, destination: str) -> None:
+    """Replace a dead socket's mount. The container may change its links meanwhile, so the folder is
+    held, and no link is followed from there.
+    """
+    target = PurePosixPath(resolve_beneath(Path("/"), destination))
+    folder = open_beneath(Path("/"), str(target.parent), os.O_PATH | os.O_DIRECTORY)
+    try:
+        os.fchdir(folder)  # of this thread alone
+        found = os.lstat(target.name)
+        if stat.S_ISSOCK(found.st_mode) and not found.st_nlink:
+            libc.umount2(target.name, libc.MNT_DETACH | libc.UMOUNT_NOFOLLOW)
+        elif not stat.S_ISREG(found.st_mode):  # the runtime's empty mount point
+            return
+        libc.move_mount(tree, "", folder, target.name, libc.MOVE_MOUNT_F_EMPTY_PATH)
+    finally:
+        os.close(folder)

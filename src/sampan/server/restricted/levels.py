@@ -1,0 +1,73 @@
+"""The one table of the routes that restricted sockets may call. All others are refused.
+
+A row names a route as its router does, so a request is judged by the handler that would answer it,
+however its path is spelt. Each level includes those before it. Before adding a row, make sure that
+the answer can't hold environment variables or files. These are missing on purpose:
+
+    top                  `ps e` prints the environment
+    images' history      has ENV and the arguments of builds
+    configs, /swarm      hold files and the tokens to join
+    attach/ws            a GET that writes to the container
+"""
+
+from collections.abc import Mapping
+
+from aiohttp import web
+
+from sampan.engine.sockets.listening import SocketAccess
+from sampan.errors import Denied
+from sampan.lib.labels import SOCKET_LEVELS
+from sampan.server.call import EngineCall
+from sampan.server.restricted.redaction import redact
+from sampan.server.routes import EngineRoute
+
+DISCOVER, WATCH, RESTART = SOCKET_LEVELS
+
+ALLOWED: Mapping[str, str] = {
+    "GET /_ping": DISCOVER,
+    "HEAD /_ping": DISCOVER,
+    "GET /version": DISCOVER,
+    "GET /info": DISCOVER,
+    "GET /events": DISCOVER,
+    "GET /containers/json": DISCOVER,
+    "GET /containers/{id:.*}/json": DISCOVER,
+    "GET /images/json": DISCOVER,
+    "GET /images/{name:.*}/json": DISCOVER,
+    "GET /networks": DISCOVER,
+    "GET /networks/": DISCOVER,
+    "GET /networks/{id}": DISCOVER,
+    "GET /volumes": DISCOVER,
+    "GET /volumes/{name:.*}": DISCOVER,
+    "GET /nodes": DISCOVER,
+    "GET /nodes/{id}": DISCOVER,
+    "GET /services": DISCOVER,
+    "GET /services/{id}": DISCOVER,
+    "GET /tasks": DISCOVER,
+    "GET /tasks/{id}": DISCOVER,
+    "GET /containers/{id}/logs": WATCH,
+    "GET /containers/{id}/stats": WATCH,
+    "GET /services/{id}/logs": WATCH,
+    "GET /tasks/{id}/logs": WATCH,
+    "POST /containers/{id}/start": RESTART,
+    "POST /containers/{id}/stop": RESTART,
+    "POST /containers/{id}/restart": RESTART,
+}
+
+
+class AboveLevel(Denied):
+    def __init__(self, request: str, access: SocketAccess, needed: str | None) -> None:
+        needs = f"the level {needed}" if needed else "the full socket"
+        super().__init__(f"this socket has the level {access.level}: {request} needs {needs}")
+
+
+def restrict(route: EngineRoute, path: str, access: SocketAccess) -> EngineRoute:
+    """Return the route as a restricted socket has it. Raises AboveLevel."""
+    needed = ALLOWED.get(f"{route.method} {route.template}")
+    rank = SOCKET_LEVELS.index(access.level) if access.level in SOCKET_LEVELS else -1
+    if needed not in SOCKET_LEVELS[: rank + 1]:
+        raise AboveLevel(f"{route.method} {path}", access, needed)
+
+    async def handle(call: EngineCall) -> web.StreamResponse:
+        return redact(await route.handler(call))
+
+    return EngineRoute(route.method, route.template, handle)

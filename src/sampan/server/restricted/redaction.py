@@ -1,0 +1,55 @@
+"""Empty the members of a JSON answer that can hold environment variables or files.
+
+Commands count too, since Compose writes variables into them (`--requirepass ${PASSWORD}`), and so
+do the output of health checks and the options of log and volume drivers, which hold passwords.
+Members keep their types, so that clients can still decode them. Labels stay: proxies need them.
+
+Streams are written by their handlers: those of events and logs look at `EngineCall.is_restricted`.
+"""
+
+import msgspec
+from aiohttp import web
+from msgspec.structs import replace
+
+from sampan.engine.events import EngineEvent
+from sampan.server.call import JSON
+
+_HIDDEN = frozenset(
+    {"Env", "HttpProxy", "HttpsProxy", "NoProxy"}
+    | {"Args", "Cmd", "Command", "Entrypoint", "OnBuild", "Test", "Output"}
+)
+_HIDDEN_IN = {"LogConfig": "Config", "LogDriver": "Options", "DriverConfig": "Options"}
+_NAMED_BY_USERS = frozenset({"Labels", "Networks"})  # their keys may be any word
+
+
+def redact(response: web.StreamResponse) -> web.StreamResponse:
+    """Remove the secrets from a whole JSON response, and return it."""
+    if isinstance(response, web.Response) and response.body and response.content_type == JSON:
+        assert isinstance(response.body, bytes | bytearray)
+        document = msgspec.json.decode(response.body)
+        _empty_secrets(document)
+        response.body = msgspec.json.encode(document) + b"\n"
+    return response
+
+
+def redact_event(event: EngineEvent) -> EngineEvent:
+    """Return the event without an exec's command, and without a failure's text, which may quote
+    the output of a container.
+    """
+    verb, colon, _ = event.action.partition(":")
+    action = f"{verb}: " if colon and verb.startswith("exec_") else event.action
+    facts = {key: text for key, text in event.attributes.items() if key not in {"error", "reason"}}
+    return replace(event, action=action, attributes=facts)
+
+
+def _empty_secrets(part: object, name: str = "") -> None:
+    if isinstance(part, list):
+        for each in part:
+            _empty_secrets(each, name)
+    elif isinstance(part, dict) and name not in _NAMED_BY_USERS:
+        options = "Options" if "Mountpoint" in part else _HIDDEN_IN.get(name)  # of a volume
+        for key, value in part.items():
+            if key in _HIDDEN or key == options:
+                part[key] = type(value)()
+            else:
+                _empty_secrets(value, key)
