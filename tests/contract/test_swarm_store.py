@@ -128,7 +128,7 @@ async def test_an_update_needs_the_version_that_was_read(store):
     revision = await store.apply(update(first, Data="new"))
     second = found(store, first)
     assert (second.spec.Data, second.version) == ("new", revision)
-    assert second.created_ns == first.created_ns
+    assert (second.created_ns, second.first_version) == (first.created_ns, first.version)
     with pytest.raises(OutOfDate, match="update out of sequence"):
         await store.apply(update(first, Data="late"))
     with pytest.raises(OutOfDate):
@@ -250,4 +250,5 @@ async def test_objects_come_back_as_they_were(store):
     endpoint = model.ServiceEndpoint(virtual_ips=(address,))
     service = model.Service(id=model.generate_id(), spec=spec, endpoint=endpoint)
     await store.apply(Create(service))
-    assert replace(found(store, service), version=0, created_ns=0, updated_ns=0) == service
+    stamps = {"version": 0, "first_version": 0, "created_ns": 0, "updated_ns": 0}
+    assert replace(found(store, service), **stamps) == service

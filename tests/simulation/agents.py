@@ -31,6 +31,7 @@ class Agents(Reconciler[str]):
         self.behave: Callable[[Task], Behaviour] = lambda _: Behaviour()
         self.silent: set[str] = set()  # nodes whose agent doesn't answer
         self._told_to_stop: dict[str, int] = {}
+        self._entered: dict[tuple[str, TaskState], int] = {}
 
     def seed(self) -> Iterable[str]:
         return [task.id for task in self.tables.all(Task) if task.node_id]
@@ -52,8 +53,8 @@ class Agents(Reconciler[str]):
         if due is None:
             return []
         at_ns, state = due
-        if self.clock.now_ns() < at_ns:
-            self.ask_at(key, at_ns)
+        if (left_ns := at_ns - self.clock.monotonic_ns()) > 0:
+            self.ask_in(key, left_ns)
             return []
         status = msgspec.structs.replace(
             task.status, state=state, timestamp_ns=self.clock.now_ns(), message=state.word
@@ -61,13 +62,14 @@ class Agents(Reconciler[str]):
         return [[Update(msgspec.structs.replace(task, status=status))]]
 
     def _next(self, task: Task, behaviour: Behaviour) -> tuple[int, TaskState] | None:
-        since_ns, state = task.status.timestamp_ns, task.status.state
+        state = task.status.state
+        since_ns = self._entered.setdefault((task.id, state), self.clock.monotonic_ns())
         if not TaskState.ASSIGNED <= state <= TaskState.RUNNING:
             return None
         if task.desired_state > TaskState.COMPLETE:
             if state < TaskState.STARTING:
                 return since_ns, TaskState.SHUTDOWN
-            told_ns = self._told_to_stop.setdefault(task.id, self.clock.now_ns())
+            told_ns = self._told_to_stop.setdefault(task.id, self.clock.monotonic_ns())
             return told_ns + round(behaviour.stops_s * NANOS), TaskState.SHUTDOWN
         if state == TaskState.ASSIGNED:
             return since_ns, TaskState.PREPARING

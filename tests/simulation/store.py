@@ -6,6 +6,8 @@ It obeys the same contract as the one on etcd (tests/contract); `clock` gives th
 from collections.abc import AsyncIterator, Callable
 from contextlib import AbstractContextManager
 
+from msgspec.structs import replace
+
 from sampan.lib.go import gotime
 from sampan.swarm.store.checks import check_changes, stamp_object
 from sampan.swarm.store.interface import (
@@ -56,6 +58,8 @@ class MemoryStore:
             old = self.tables.drop(item.KIND, item.id)
             return StoreEvent(StoreAction.REMOVED, old or item, old)
         stored = stamp_object(item, revision, now_ns, is_new=isinstance(change, Create))
+        if isinstance(change, Create):
+            stored = replace(stored, first_version=revision)
         old = self.tables.put(stored)
         action = StoreAction.CREATED if isinstance(change, Create) else StoreAction.UPDATED
         return StoreEvent(action, stored, old)

@@ -47,9 +47,6 @@ class VirtualClock:
     async def sleep(self, duration_ns: int) -> None:
         await asyncio.sleep(max(0, duration_ns) / NANOS)
 
-    async def sleep_until(self, moment_ns: int) -> None:
-        await self.sleep(moment_ns - self.now_ns())
-
 
 async def until(holds, within_s=60):
     """Wait until a condition holds, and return the seconds that it took by the loop's time."""

@@ -4,13 +4,32 @@ The background process reports its readiness as a service reports it to systemd,
 command that waits. Its messages go to `daemon.log` in the data root.
 """
 
+import logging
 import os
 import select
 import socket
 import sys
+from contextlib import suppress
 from pathlib import Path
 
-LOG_SIZE = 16 << 20  # a larger log is set aside at the next start: daemon.log.1
+LOG_SIZE = 16 << 20  # a larger log is set aside: daemon.log.1
+
+
+class LogRotation(logging.Handler):
+    """Begins a new log of the background process whenever a message has made it too large."""
+
+    def __init__(self, data_root: Path) -> None:
+        super().__init__()
+        self._log = data_root / "daemon.log"
+
+    def emit(self, record: logging.LogRecord) -> None:
+        with suppress(OSError):  # a full disk, say: the next message tries again
+            if os.fstat(2).st_size > LOG_SIZE:
+                with suppress(FileNotFoundError):
+                    self._log.rename(self._log.with_suffix(".log.1"))
+                with self._log.open("ab") as output:
+                    os.dup2(output.fileno(), 1)
+                    os.dup2(output.fileno(), 2)
 
 
 def detach(data_root: Path) -> int | None:

@@ -27,7 +27,7 @@ from typing import TYPE_CHECKING
 from msgspec import Struct
 
 from sampan.daemon import tls
-from sampan.daemon.background import detach
+from sampan.daemon.background import LogRotation, detach
 from sampan.daemon.claims import Pidfile, RootLock
 from sampan.daemon.configuration import flags
 from sampan.daemon.configuration.config import DaemonConfig
@@ -163,6 +163,8 @@ def _check_selinux(config: DaemonConfig) -> None:
 
 def _configure_log(config: DaemonConfig) -> None:
     logs.configure("debug" if config.debug else config.log_level, config.log_format)
+    if config.detach:
+        logging.root.addHandler(LogRotation(config.data_root))
 
 
 def _raise_file_limit() -> None:

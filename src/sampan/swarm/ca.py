@@ -152,8 +152,12 @@ def sign(
     life: timedelta = DEFAULT_LIFE,
     addresses: tuple[str, ...] = (),
     now: datetime | None = None,
+    backdated: bool = False,
 ) -> bytes:
-    """Issue a node's certificate for a request, as PEM. Raises BadRequest."""
+    """Issue a node's certificate for a request, as PEM. Raises BadRequest.
+
+    A `backdated` one is valid since its root is, so also after a clock that was ahead is corrected.
+    """
     try:
         wanted = x509.load_pem_x509_csr(csr)
         if not wanted.is_signature_valid:
@@ -180,7 +184,7 @@ def sign(
         .issuer_name(issuer.subject)
         .public_key(public)
         .serial_number(x509.random_serial_number())
-        .not_valid_before(begin)
+        .not_valid_before(min(begin, issuer.not_valid_before_utc) if backdated else begin)
         .not_valid_after(end)
         .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
         .add_extension(_make_usage(signs_certificates=False), critical=True)
@@ -267,10 +271,10 @@ def is_signed_by(certificate: bytes, root_certificate: bytes) -> bool:
     return True
 
 
-def choose_renewal(certificate: bytes, chance: random.Random) -> datetime:
+def choose_renewal(certificate: bytes, chance: random.Random, issued_s: int = 0) -> datetime:
     """Return a random moment between half and four fifths of the certificate's life."""
     found = x509.load_pem_x509_certificate(certificate)
-    begin = found.not_valid_before_utc + CLOCK_SKEW
+    begin = max(found.not_valid_before_utc + CLOCK_SKEW, datetime.fromtimestamp(issued_s, UTC))
     life = found.not_valid_after_utc - begin
     return begin + life * chance.uniform(0.5, 0.8)
 

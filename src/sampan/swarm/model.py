@@ -47,12 +47,16 @@ def generate_id() -> str:
 
 
 class Object(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """The base of all stored objects. The store sets `version` (0 before that) and the times."""
+    """The base of all stored objects. The store sets the versions (0 before that) and the times.
+
+    `first_version` tells the order of creation, which the times don't if a clock was set.
+    """
 
     KIND: ClassVar[str]
 
     id: str
     version: int = 0
+    first_version: int = 0
     created_ns: int = 0
     updated_ns: int = 0
 

@@ -24,7 +24,7 @@ from typing import Generic, TypeVar
 
 from sampan.errors import SampanError, Unavailable
 from sampan.lib import log
-from sampan.lib.concurrency.clock import NANOS, Clock
+from sampan.lib.concurrency.clock import LOOK_NS, NANOS, Clock
 from sampan.lib.concurrency.tasks import tasks_beside
 from sampan.swarm.store.interface import (
     Change,
@@ -56,7 +56,8 @@ class Reconciler(ABC, Generic[Key]):
         self.planned = 0  # keys planned so far: what the work costs, for whoever measures
         self._unwritten_ns = 0  # since when there are changes, and none could be written; 0: none
         self._pending: dict[Key, None] = {}
-        self._due: list[tuple[int, int, Key]] = []
+        self._due: list[tuple[int, int, Key]] = []  # by the monotonic clock
+        self._soonest_ns: dict[Key, int] = {}
         self._asked = 0
         self._wake = asyncio.Event()
 
@@ -83,7 +84,7 @@ class Reconciler(ABC, Generic[Key]):
     @property
     def stuck_ns(self) -> int:
         """Return for how long there have been changes of which none could be written."""
-        return self.clock.now_ns() - self._unwritten_ns if self._unwritten_ns else 0
+        return self.clock.monotonic_ns() - self._unwritten_ns if self._unwritten_ns else 0
 
     def ask(self, key: Key) -> None:
         """Plan this key soon."""
@@ -91,18 +92,21 @@ class Reconciler(ABC, Generic[Key]):
         self._wake.set()
 
     def ask_at(self, key: Key, moment_ns: int) -> None:
-        """Plan this key at that moment, besides any other time."""
-        self._asked += 1
-        heapq.heappush(self._due, (moment_ns, self._asked, key))
-        self._wake.set()
+        """Plan this key at that time of day, or within a minute, since the clock may be set."""
+        self.ask_in(key, min(moment_ns - self.clock.now_ns(), LOOK_NS))
 
-    def ask_each(self, key: Key, period_ns: int) -> None:
-        """Plan this key when the next period begins; repeated calls plan it only once."""
-        self.ask_at(key, (self.clock.now_ns() // period_ns + 1) * period_ns)
+    def ask_in(self, key: Key, delay_ns: int) -> None:
+        """Plan this key after the delay, unless it is due sooner: that plan asks again."""
+        due_ns = self.clock.monotonic_ns() + delay_ns
+        if key not in self._soonest_ns or due_ns < self._soonest_ns[key]:
+            self._soonest_ns[key] = due_ns
+            self._asked += 1
+            heapq.heappush(self._due, (due_ns, self._asked, key))
+            self._wake.set()
 
     async def run(self) -> None:
         with self.store.watch() as commits:
-            self._pending, self._due = {}, []
+            self._pending, self._due, self._soonest_ns = {}, [], {}
             for key in self.seed():
                 self.ask(key)
             async with tasks_beside() as group:
@@ -129,9 +133,12 @@ class Reconciler(ABC, Generic[Key]):
 
     def _collect_due(self) -> None:
         """Move the keys whose time has come to the pending ones."""
-        now_ns = self.clock.now_ns()
+        now_ns = self.clock.monotonic_ns()
         while self._due and self._due[0][0] <= now_ns:
-            self._pending[heapq.heappop(self._due)[2]] = None
+            due_ns, _, key = heapq.heappop(self._due)
+            if self._soonest_ns.get(key) == due_ns:
+                del self._soonest_ns[key]
+                self._pending[key] = None
 
     async def _wait(self) -> None:
         """Wait until a key is queued or the next delayed one is due."""
@@ -141,7 +148,7 @@ class Reconciler(ABC, Generic[Key]):
             await self._wake.wait()
 
     async def _wake_at(self, moment_ns: int) -> None:
-        await self.clock.sleep_until(moment_ns)
+        await self.clock.sleep(moment_ns - self.clock.monotonic_ns())
         self._wake.set()
 
     async def _settle(self, keys: Iterable[Key]) -> None:
@@ -168,7 +175,7 @@ class Reconciler(ABC, Generic[Key]):
             return [group for group in self.plan(key) if group]
         except Exception:  # one object that can't be dealt with must not stop all others
             logger.exception(log.fields("plan failed", part=type(self).__name__, key=key))
-            self.ask_at(key, self.clock.now_ns() + BROKEN_NS)
+            self.ask_in(key, BROKEN_NS)
             return []
 
     async def _write(self, batch: Sequence[tuple[Key, Group]]) -> None:
@@ -176,7 +183,7 @@ class Reconciler(ABC, Generic[Key]):
         if not batch:
             self._unwritten_ns = 0
             return
-        self._unwritten_ns = self._unwritten_ns or self.clock.now_ns()
+        self._unwritten_ns = self._unwritten_ns or self.clock.monotonic_ns()
         try:
             await self.store.apply(*[change for _, group in batch for change in group])
         except (OutOfDate, ObjectMissing):
@@ -196,7 +203,6 @@ class Reconciler(ABC, Generic[Key]):
         self._unwritten_ns = 0
 
     def _retry(self, batch: Sequence[tuple[Key, Group]], delay_ns: int) -> None:
-        moment_ns = self.clock.now_ns() + delay_ns
         for key, group in batch:
             self.refused(group)
-            self.ask_at(key, moment_ns)
+            self.ask_in(key, delay_ns)

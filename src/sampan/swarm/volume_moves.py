@@ -134,7 +134,7 @@ def _find_last_node(tables: Tables, task: Task, name: str) -> str:
         for each in tables.tasks_at(get_place(task))
         if each.id != task.id and _has_started(each) and _has_volume(each, name)
     ]
-    return max(before, key=lambda each: each.created_ns).node_id if before else ""
+    return max(before, key=lambda each: each.first_version).node_id if before else ""
 
 
 def _has_started(task: Task) -> bool:

@@ -190,8 +190,11 @@ class VolumePlaces:
             home = source.id
             offers = tuple(each for each in source.offers if each != (asked.volume, node_id))
             changes.append(Update(replace(source, offers=offers)))
-        copy = VolumeCopy(mark=asked.mark, taken_ns=gotime.now_ns(), task_id=asked.task)
         found = tables.find_named(Volume, asked.volume)
+        # this copy is the newest, whatever the clock said when the others were taken
+        later = [each.taken_ns + 1 for each in found.copies.values()] if found else []
+        taken_ns = max([gotime.now_ns(), *later])
+        copy = VolumeCopy(mark=asked.mark, taken_ns=taken_ns, task_id=asked.task)
         if found is None:
             new = Volume(id=generate_id(), name=asked.volume, node_id=home, copies={node_id: copy})
             return [*changes, Create(new)]

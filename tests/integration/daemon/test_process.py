@@ -13,6 +13,7 @@ import pytest
 
 from integration.harness import PATIENCE, SAMPAN, eventually
 from programs import program
+from sampan.daemon.background import LOG_SIZE
 
 DAEMON = (sys.executable, "-m", "sampan.daemon")
 
@@ -90,12 +91,16 @@ def test_detached_daemon_answers_when_the_command_returns(tmp_path):
         assert second.returncode == 1
         assert "is in use by another daemon" in second.stderr
         assert "API listening" not in second.stderr  # only messages of its own start
+        os.truncate(tmp_path / "data/daemon.log", LOG_SIZE + 1)
+        os.kill(pid, signal.SIGHUP)
+        eventually((tmp_path / "data/daemon.log.1").exists)
     finally:
         process = os.pidfd_open(pid)
         os.kill(pid, signal.SIGTERM)
         assert select.select([process], [], [], 60)[0]
         os.close(process)
-    assert "systemd not told" not in (tmp_path / "data/daemon.log").read_text()
+    assert "systemd not told" not in (tmp_path / "data/daemon.log.1").read_text()
+    assert 0 < (tmp_path / "data/daemon.log").stat().st_size < LOG_SIZE
 
 
 def test_killed_daemon_leaves_nothing_in_the_way_and_a_stopped_one_no_files(start, tmp_path):

@@ -61,7 +61,8 @@ def test_a_change_after_others_changed_them(nft, others):
     assert published() == {2: "172.30.0.2"}
 
 
-def test_what_the_kernel_refused_is_done_by_the_next_change(nft, monkeypatch):
+@pytest.mark.parametrize("more", [[3], []])
+def test_what_the_kernel_refused_is_done_by_the_next_change_or_look(nft, monkeypatch, more):
     firewall = make(nft)
     firewall.add_ports([port(1), port(2)])
 
@@ -72,8 +73,8 @@ def test_what_the_kernel_refused_is_done_by_the_next_change(nft, monkeypatch):
         patched.setattr(nf, "commit", refuse)
         with pytest.raises(RulesetRefused):
             firewall.remove_ports([port(1)])
-    firewall.add_ports([port(3)])
-    assert set(published()) == {2, 3}
+    firewall.add_ports([port(3)]) if more else firewall.repair_unwatched()
+    assert set(published()) == {2, *more}
 
 
 def test_a_later_daemon_keeps_what_is_there_until_it_knows_all(nft):

@@ -110,6 +110,8 @@ class Wires:
 class LabNode:
     """One daemon, its clients, and its cable."""
 
+    program = SAMPAN  # of the daemon
+
     def __init__(self, wires: Wires, number: int, options: tuple[str, ...]) -> None:
         self._wires = wires
         self._number = number
@@ -132,7 +134,7 @@ class LabNode:
                 [
                     *("nsenter", f"--net={self.netns}", "--"),
                     *("unshare", "--uts", "--", "sh", "-c", 'hostname "$0" && exec "$@"'),
-                    *(self.name, SAMPAN, "daemon"),
+                    *(self.name, self.program, "daemon"),
                     *("--data-root", self.data_root, "--exec-root", self.home / "exec"),
                     *("--pidfile", self.home / "pid", "-H", self.host, "--log-level", "debug"),
                     *("--insecure-registry", SUBNET),  # one that a test runs in the lab

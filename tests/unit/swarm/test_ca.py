@@ -53,6 +53,13 @@ def test_life_and_renewal(root):
     assert ca.read_expiry(short) == now + timedelta(hours=1)
 
 
+def test_a_backdated_certificate_is_renewed_by_its_time_of_issue(root):
+    now = datetime.now(UTC) + timedelta(days=400)
+    found = member(root, life=timedelta(days=10), now=now, backdated=True).certificate
+    moment = ca.choose_renewal(found, random.Random(1), int(now.timestamp()))
+    assert timedelta(days=4.9) < moment - now < timedelta(days=8.1)
+
+
 def test_nothing_outlives_the_root(root):
     late = datetime.now(UTC) + ca.ROOT_LIFE - timedelta(days=30)
     found = member(root, now=late).certificate

@@ -14,6 +14,7 @@ its place by this or by the next start.
 import asyncio
 import logging
 import secrets
+import time
 from collections.abc import AsyncIterator, Iterator
 from contextlib import aclosing, contextmanager, suppress
 
@@ -153,7 +154,7 @@ class MovingVolumes(Collaborator):
         name, mark = asked.volume, secrets.token_hex(16)
         base = await self.workers.run(self.copies.base, name)
         wanted = replace(asked, mark=mark, base=base)
-        began_ns = gotime.now_ns()
+        began_ns = time.monotonic_ns()
         try:
             async with member.client.download(
                 place.addr, CONTENT, wanted, server=place.source, silence_s=SILENCE_S
@@ -168,7 +169,7 @@ class MovingVolumes(Collaborator):
             return ""
         except (Unavailable, Conflict) as error:
             raise NotYet(f"volume {name} on node {place.source_name}: {error.message}") from error
-        took_ms = (gotime.now_ns() - began_ns) // 1_000_000
+        took_ms = (time.monotonic_ns() - began_ns) // 1_000_000
         log.info(fields("volume.received", volume=name, source=place.source_name, took_ms=took_ms))
         return mark
 

@@ -23,7 +23,7 @@ from sampan.engine.containers.verb import ContainerVerb
 from sampan.engine.jobs.spec import LABELS, RUNS_KEPT
 from sampan.engine.jobs.store import JobRecord, JobStore
 from sampan.errors import Conflict, NotFound, NotModified, SampanError
-from sampan.lib.concurrency.clock import NANOS, Clock
+from sampan.lib.concurrency.clock import LOOK_NS, NANOS, Clock, correct_due
 from sampan.lib.ids import ContainerId, random_id, short
 from sampan.lib.log import fields
 from sampan.rpc import jobs
@@ -33,7 +33,6 @@ from sampan.wire.containers import CreateRequest
 
 log = logging.getLogger(__name__)
 
-LOOK_NS = 60 * NANOS  # clocks are set, machines sleep
 RETRY_NS = 5 * NANOS  # after a failure of the disk
 
 
@@ -71,6 +70,7 @@ class JobRunner:
         self._lock = asyncio.Lock()  # from reading the record to its commit
         self._changed = asyncio.Event()  # replaced each time that it is set
         self._is_left_over = self.is_running  # the run in flight is an earlier daemon's
+        self._began_ns: int | None = None  # that run's start, by the monotonic clock
 
     @property
     def job(self) -> JobInfo:
@@ -148,7 +148,7 @@ class JobRunner:
             created_at_nano=cause.fired_at_nano,
             trigger=cause,
         )
-        self._is_left_over = False
+        self._is_left_over, self._began_ns = False, None
         await self._commit(JobRecord(self.job), latest_run=run, next_fire_at_nano=due_ns)
 
     async def _commit(self, record: JobRecord, **changes: Any) -> None:
@@ -181,13 +181,23 @@ class JobRunner:
 
     async def _fire_when_due(self) -> None:
         async with self._lock:
-            now_ns, due_ns = self._means.clock.now_ns(), self.job.next_fire_at_nano
+            now_ns = self._means.clock.now_ns()
             if self.is_running or self.record.removal:
                 return
+            if (due_ns := self._correct_due(now_ns)) != self.job.next_fire_at_nano:
+                await self._commit(self.record, next_fire_at_nano=due_ns)
             if 0 < due_ns <= now_ns and not self._means.events.is_closed:
                 await self._begin(RunCause(jobs.SCHEDULE, due_ns, now_ns), self.find_due(now_ns))
                 return
         await self._sleep(due_ns - now_ns if due_ns > now_ns else LOOK_NS)
+
+    def _correct_due(self, now_ns: int) -> int:
+        """Return the schedule's next time, which a clock that was ahead may have planned."""
+        due_ns, cause = self.job.next_fire_at_nano, self.run.trigger
+        is_manual = cause and not cause.scheduled_at_nano and cause.fired_at_nano <= now_ns
+        if cause and is_manual and due_ns == self.find_due(self.find_due(cause.fired_at_nano)):
+            return due_ns  # that run took the place of the next
+        return correct_due(due_ns, now_ns, self.find_due)
 
     async def _sleep(self, duration_ns: int, *others: asyncio.Future[Any]) -> None:
         """Wait for a while, but only until the record changes or one of `others` is done."""
@@ -239,9 +249,10 @@ class JobRunner:
         means, identifier = self._means, ContainerId(self.run.container_id)
         container = means.registry.find(identifier)
         limit_ns = self.spec.timeout_seconds * NANOS
-        left_ns = (
-            self.run.started_at_nano + limit_ns - means.clock.now_ns() if limit_ns else LOOK_NS
-        )
+        now_ns = means.clock.monotonic_ns()
+        if self._began_ns is None:
+            self._began_ns = now_ns - max(0, means.clock.now_ns() - self.run.started_at_nano)
+        left_ns = self._began_ns + limit_ns - now_ns if limit_ns else LOOK_NS
         if container is None:
             await self._end(jobs.FAILED, error="the run's container was removed")
         elif not (state := container.state).running:

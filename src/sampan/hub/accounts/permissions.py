@@ -87,7 +87,8 @@ class Standing(Struct, frozen=True):
 
     `owner`: the namespace is the caller's own account. `org_role`: theirs in the organisation that
     owns the namespace. `granted`: the highest role from being a collaborator and from teams.
-    `scope`: of the access token used; None when a password or a session was.
+    `scope`: of the access token used; None when a password or a session was. `by_foreign_name`:
+    it was asked for by a former name in a namespace where the caller has no role.
     """
 
     private: bool
@@ -98,6 +99,7 @@ class Standing(Struct, frozen=True):
     org_role: OrgRole | None = None
     granted: Role | None = None
     scope: TokenScope | None = None
+    by_foreign_name: bool = False
 
 
 class AccessDecision(Struct, frozen=True):
@@ -149,6 +151,9 @@ def decide(standing: Standing, right: Right) -> AccessDecision:
     level, reason = find_level(standing)
     if not standing.exists and right is not Right.CREATE:
         return AccessDecision(allowed=False, reason="no such repository", hidden=True)
+    if standing.by_foreign_name and right is Right.PUSH:
+        reason = "the name belongs to another owner"
+        return AccessDecision(allowed=False, reason=reason, hidden=level is Level.NONE)
     needed = _get_creation_level(standing) if right is Right.CREATE else NEEDS[right]
     return AccessDecision(allowed=level >= needed, reason=reason, hidden=level is Level.NONE)
 

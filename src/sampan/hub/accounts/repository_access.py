@@ -136,7 +136,12 @@ def read_standing(
             role = find_role(connection, namespace_id, account.id)
         if found is not None:
             granted = _find_granted_role(connection, found.id, account.id)
+    is_foreign = False
+    if found is not None and found.namespace != namespace:
+        _, there = read_standing(connection, caller, namespace, "-")  # no repository is called so
+        is_foreign = not (there.owner or there.site_admin or there.org_role)
     return found, Standing(
+        by_foreign_name=is_foreign,
         private=found.is_private if found else True,
         exists=found is not None,
         signed_in=active,

@@ -24,6 +24,7 @@ from sampan.hub.copying.schema import copies
 from sampan.hub.db.rows import has_rows, make_record
 from sampan.hub.db.schema import namespaces
 from sampan.hub.tidying.retention import check_patterns
+from sampan.lib.concurrency.clock import LOOK_NS
 
 CLAIM_NS = 300 * 10**9  # a hub that is silent for so long has died
 LOG_MOST = 64 << 10  # characters
@@ -139,8 +140,10 @@ def is_due(connection: Connection) -> bool:
 
 def _is_claimable(now: int) -> ColumnElement[bool]:
     """Return a condition on `copies`: the rule is due, and no hub is running it."""
-    free = or_(copies.c.claimed_ns.is_(None), copies.c.claimed_ns < now - CLAIM_NS)
-    return copies.c.is_active & (copies.c.due_ns <= now) & free
+    claimed_ns, due_ns = copies.c.claimed_ns, copies.c.due_ns
+    free = or_(claimed_ns.is_(None), ~claimed_ns.between(now - CLAIM_NS, now + CLAIM_NS))
+    by_wrong_clock = (due_ns - now - LOOK_NS) // 10**9 > copies.c.every_s
+    return copies.c.is_active & ((due_ns <= now) | by_wrong_clock) & free
 
 
 def claim_due(connection: Connection) -> CopyRule | None:
@@ -153,7 +156,9 @@ def claim_due(connection: Connection) -> CopyRule | None:
     taken = connection.execute(
         update(copies)
         .where(copies.c.id == row.id, due)
-        .values(claimed_ns=now, begun_ns=now, log="")  # still due, in case this hub dies
+        .values(
+            claimed_ns=now, begun_ns=now, due_ns=now, log=""
+        )  # still due, in case this hub dies
     )
     return _make_rule(row) if taken.rowcount else None
 

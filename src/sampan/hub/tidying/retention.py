@@ -11,6 +11,7 @@ import msgspec
 
 from sampan.errors import InvalidArgument
 from sampan.hub.tidying.patterns import check_pattern, matches_any
+from sampan.lib.concurrency.clock import is_ahead
 
 DAY_NS = 24 * 3600 * 10**9
 NUMBER_MOST = 100_000
@@ -92,7 +93,9 @@ def decide(
     images = [each for each in ordered if not find_subject_digest(each.name)]
     mine = [each for each in images if not rule.only or matches_any(each.name, rule.only)]
     meant = {each.name for each in mine}
-    newest = {each.name for each in mine[: rule.newest or 0]}
+    # tags that a wrong clock has dated ahead stay, but take the place of no other
+    ahead = sum(is_ahead(each.pushed_ns, now_ns) for each in mine)
+    newest = {each.name for each in mine[: rule.newest + ahead if rule.newest else 0]}
     kept = {
         each.name: _find_reason(each, rule, now_ns, newest, immutable)
         if each.name in meant

@@ -9,8 +9,8 @@
 A collection, in this order, each step by small transactions:
 
     1. unfinished uploads as old as `upload_age_s`, and staged files without a session
-    2. manifests that no tag, no index and no subject keeps, as old as `untagged_age_s`, or, of
-       those that were released for a quota (releases.py), lease over
+    2. manifests that no tag, no index and no subject keeps, `untagged_age_s` after their last
+       tag or use, or, of those that were released for a quota (releases.py), lease over
     3. links from a repository to a blob that none of its manifests refers to, lease over; then
        repositories that a push began and that have nothing
     4. blobs that no repository has, lease over; blobs left `arriving`; then their bytes

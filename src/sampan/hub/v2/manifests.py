@@ -144,6 +144,7 @@ def _move_tag(
 ) -> None:
     """Point the tag at the pushed manifest, and record an audit entry and a push event."""
     check_move(connection, repository_id, name, pushed.digest)
+    _touch_tagged(connection, repository_id, name)
     values = {"digest": pushed.digest, "pusher": pushed.pusher, "pushed_ns": now}
     connection.execute(
         get_dialect_insert(connection)(tags)
@@ -161,6 +162,15 @@ def _move_tag(
             time_ns=now,
         )
     )
+
+
+def _touch_tagged(connection: Connection, repository_id: int, name: str) -> str | None:
+    """Begin the lifetime of the manifest that is about to lose this tag; return its digest."""
+    tagged = select(tags.c.digest).filter_by(repository_id=repository_id, name=name)
+    digest: str | None = connection.scalar(tagged)
+    if digest is not None:
+        touch(connection, repository_id, digest)
+    return digest
 
 
 def remove(
@@ -201,9 +211,8 @@ def remove_tag(
     connection: Connection, repository_id: int, name: str, *, releases_now: bool
 ) -> bool:
     """Remove a tag and leave its manifest to gc; return False if there is no such tag."""
-    wanted = (tags.c.repository_id == repository_id) & (tags.c.name == name)
-    digest = connection.scalar(select(tags.c.digest).where(wanted))
-    connection.execute(delete(tags).where(wanted))
+    digest = _touch_tagged(connection, repository_id, name)
+    connection.execute(delete(tags).filter_by(repository_id=repository_id, name=name))
     if digest is not None:
         note_repository(connection, repository_id, "repo.tag.delete", tag=name, digest=digest)
     if digest is not None and releases_now:

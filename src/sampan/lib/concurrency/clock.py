@@ -26,10 +26,6 @@ class Clock(Protocol):
 
     async def sleep(self, duration_ns: int) -> None: ...
 
-    async def sleep_until(self, moment_ns: int) -> None:
-        """Sleep until a moment; return at once if it has passed."""
-        ...
-
 
 class SystemClock:
     """The machine's real clock."""
@@ -43,9 +39,6 @@ class SystemClock:
     async def sleep(self, duration_ns: int) -> None:
         await asyncio.sleep(max(0, duration_ns) / NANOS)
 
-    async def sleep_until(self, moment_ns: int) -> None:
-        await self.sleep(moment_ns - self.now_ns())
-
 
 def is_ahead(stored_ns: int, now_ns: int) -> bool:
     """Return whether a moment that should have passed lies over a minute in the future.
@@ -54,6 +47,11 @@ def is_ahead(stored_ns: int, now_ns: int) -> bool:
     in its place. Work that was last done at that moment is due.
     """
     return stored_ns > now_ns + LOOK_NS
+
+
+def is_recent(stored_ns: int, span_ns: int, now_ns: int) -> bool:
+    """Return whether a moment lies less than `span_ns` ago, and isn't from a wrong clock."""
+    return now_ns < stored_ns + span_ns and not is_ahead(stored_ns, now_ns)
 
 
 def correct_due(due_ns: int, now_ns: int, find_next: Callable[[int], int | None]) -> int:

@@ -1,7 +1,7 @@
 """Apply the swarm's topology to this node, and finish the slow parts later.
 
     apply -> Overlays (on the networking thread) -> relays of the mesh follow its ports
-                          '-> large networks: the rest of it is written a little later (catch_up)
+                          '-> large networks, failures: the rest is written later (catch_up)
 
 Belongs to the event loop; `call` runs a function on the networking thread.
 """
@@ -38,6 +38,7 @@ class Applier:
         """Apply the stored topology; call it when all running containers are restored."""
         await self._call(self._overlays.resume)
         await self._update_relays()
+        self._look_for_late()
 
     async def apply(self, topology: Topology, *, thorough: bool) -> Sequence[str]:
         """Bring overlay networks and relays in line with the topology; return the problems."""
@@ -62,13 +63,14 @@ class Applier:
             self._late.set()
 
     async def catch_up(self) -> None:
-        """Write the postponed rules of large networks whenever they are due, until cancelled."""
+        """Write postponed and failed rules whenever they are due, until cancelled."""
         while True:
             await self._late.wait()
             self._late.clear()
             while (pause_s := self._overlays.late_s) is not None:
                 await asyncio.sleep(pause_s)
                 await self._call(self._overlays.catch_up)
+                await self._update_relays()
 
     async def watch_nodes(self) -> None:
         """Probe the other nodes and route around silent ones, until cancelled."""

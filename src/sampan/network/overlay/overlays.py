@@ -3,7 +3,7 @@
 `apply` takes a complete `Topology` and applies the difference: it sets up new networks (bridge and
 VXLAN device), writes their peers, replaces names and virtual addresses, updates the mesh, and
 removes dropped networks once their last container has left. It is idempotent. A step that fails is
-reported and tried again by the next call; the other steps go on.
+reported and tried again, by the caller of `apply` or else by `catch_up`; the other steps go on.
 
 The last topology is stored on disk, so that a restarted daemon serves names and ports before it
 reaches a manager (`load`, `resume`).
@@ -42,7 +42,7 @@ from sampan.network.overlay.model import OPTION_ENCRYPTED, OverlayState, Topolog
 from sampan.network.overlay.names import build_names
 from sampan.network.overlay.return_ways import ReturnWays
 from sampan.network.overlay.silence import exclude_nodes, list_other_nodes
-from sampan.network.overlay.vips import Served, VirtualAddresses
+from sampan.network.overlay.vips import LONGEST_REST_S, Served, VirtualAddresses
 
 log = logging.getLogger(__name__)
 
@@ -79,6 +79,7 @@ class Overlays:
         self._known: dict[str, OverlayState] = {}  # as applied, by network id
         self._entries: dict[str, overlay_device.Entries | None] = {}  # of tunnels, by network id
         self._kept: Topology | None = None  # on disk
+        self._failures: list[str] = []  # of the last change, if nobody else tries it again
         self._underlay_mtu = 0  # 0: to be looked up, which takes long where there are many links
 
     # --- a start of the daemon -----------------------------------------------------------
@@ -101,7 +102,7 @@ class Overlays:
 
     def resume(self) -> None:
         """Apply the stored topology to the kernel, after all containers are restored."""
-        _report(self.apply(self._topology, thorough=True))
+        self._apply_again(thorough=True)
 
     # --- changes -------------------------------------------------------------------------
 
@@ -134,15 +135,23 @@ class Overlays:
             return
         log.warning(fields("overlay.silent_nodes", ends=",".join(sorted(silent)) or "none"))
         self._silent = silent
-        _report(self.apply(self._topology))
+        self._apply_again()
+
+    def _apply_again(self, *, thorough: bool = False) -> None:
+        """Apply the last topology, log new failures, and leave all of them to `catch_up`."""
+        known, self._failures = self._failures, self.apply(self._topology, thorough=thorough)
+        _report(problem for problem in self._failures if problem not in known)
 
     @property
     def late_s(self) -> float | None:
-        """The seconds until `catch_up` is due; None if no rules are postponed."""
-        return self._vips.late_s
+        """The seconds until `catch_up` is due; None if no rules are postponed or failed."""
+        late_s = self._vips.late_s
+        return LONGEST_REST_S if late_s is None and self._failures else late_s
 
     def catch_up(self) -> None:
-        """Write the postponed rules of services' virtual addresses into the sandboxes."""
+        """Write the rules that were postponed or that failed."""
+        if self._failures:
+            self._apply_again()
         for network_id in self._vips.late():
             self._vips.catch_up(network_id, self._list_sandboxes(network_id))
 
@@ -177,8 +186,8 @@ class Overlays:
         """Apply the topology's published ports to the routing mesh; return the problems."""
         ingress = next((state for state in led.networks if state.ingress), None)
         there = self._controller.containers_on(ingress.id) if ingress else {}
-        self._ways.set(ingress, led.mesh, there)
-        return self._mesh.apply(ingress, led.mesh, thorough=thorough)
+        problems = self._ways.set(ingress, led.mesh, there)
+        return problems + self._mesh.apply(ingress, led.mesh, thorough=thorough)
 
     def _compute_mtu(self, state: OverlayState) -> int:
         below = OVERHEAD_BYTES if OPTION_ENCRYPTED in state.options else 0

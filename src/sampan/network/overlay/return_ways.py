@@ -14,13 +14,11 @@ For connections that a node sends under its own address the way is the same as w
 """
 
 import errno
-import logging
 from collections.abc import Iterable, Mapping
 from ipaddress import IPv4Address
 from pathlib import Path
 
 from sampan.errors import SampanError
-from sampan.lib.log import fields
 from sampan.linux import namespaces
 from sampan.linux.net.netlink import Netlink
 from sampan.linux.net.nft import Nft
@@ -31,7 +29,6 @@ from sampan.network.bridge.device import derive_mac
 from sampan.network.model import SandboxEndpoint
 from sampan.network.overlay.model import INGRESS_SANDBOX, MeshPort, OverlayState
 
-log = logging.getLogger(__name__)
 TABLE = "sampan_back"
 _MARK, _MASK = 0x5A000000, 0xFF000000
 
@@ -74,18 +71,20 @@ class ReturnWays:
         state: OverlayState | None,
         ports: Iterable[MeshPort],
         endpoints: Mapping[str, SandboxEndpoint],
-    ) -> None:
-        """Write the return routes for the ingress network's `endpoints`, by container."""
+    ) -> list[str]:
+        """Write the return routes of the ingress network's `endpoints`; return the failures."""
         wanted = state is not None and any(port.keeps_source for port in ports)
         peers = state.peers if state is not None and wanted else ()
         self._network = state.id if state is not None and wanted else ""
         self._nodes = tuple(sorted(peer.address for peer in peers if peer.node))
         self._written = {key: nodes for key, nodes in self._written.items() if key in endpoints}
+        problems = []
         for container_id, endpoint in endpoints.items():
             try:
                 self.enter(container_id, endpoint)
             except (OSError, SampanError) as error:  # the others, and the mesh, go on
-                log.warning(fields("ways.not_written", container=container_id, reason=error))
+                problems.append(f"return routes of container {container_id}: {error}")
+        return problems
 
     def enter(self, container_id: str, endpoint: SandboxEndpoint) -> None:
         """Write the return routes into a sandbox, if the endpoint is in the ingress network."""

@@ -37,7 +37,7 @@ log = logging.getLogger(__name__)
 WRITERS = 8
 FEW = 16  # sandboxes that are written at once, whatever comes
 REST = 9  # times as long as many took there is a rest after them ...
-LONGEST_REST_S = 2.0  # ... at most
+LONGEST_REST_S = 2.0  # ... at most, and after a failure
 _BUFFER_BYTES = 1 << 20  # a bound, not a reservation
 
 
@@ -88,6 +88,7 @@ class VirtualAddresses:
         self._writers = ThreadPoolExecutor(WRITERS, thread_name_prefix="vips")
         self._channels = Channels()
         self._late: set[str] = set()  # networks that have more backends than sandboxes know
+        self._failed: set[str] = set()  # containers whose last write failed
         self._rests_until = 0.0
 
     def set(self, network_id: str, served: Served, sandboxes: Mapping[str, Path]) -> None:
@@ -116,7 +117,8 @@ class VirtualAddresses:
 
         list(self._writers.map(write, sandboxes))
         ended = time.monotonic()
-        self._rests_until = ended + min(REST * (ended - begun), LONGEST_REST_S)
+        rest_s = LONGEST_REST_S if network_id in self._late else REST * (ended - begun)
+        self._rests_until = ended + min(rest_s, LONGEST_REST_S)
 
     @property
     def late_s(self) -> float | None:
@@ -163,6 +165,7 @@ class VirtualAddresses:
     def forget(self, container_id: str) -> None:
         """Close the container's socket and forget its rules, before its sandbox is removed."""
         self._channels.close(container_id)
+        self._failed.discard(container_id)
         for key in [key for key in self._written if key[0] == container_id]:
             del self._written[key]
 
@@ -174,11 +177,16 @@ class VirtualAddresses:
     def _try_write(
         self, container_id: str, path: Path, network_id: str, shrunk: tuple[str, ...] = ()
     ) -> None:
-        """Write one sandbox's rules and log a failure; the next `set` tries again."""
+        """Write one sandbox's rules and log a first failure; `catch_up` tries again."""
         try:
             self._write(container_id, path, network_id, shrunk)
         except (OSError, SampanError) as error:
-            log.warning(fields("vip.not_written", container=container_id, reason=error))
+            self._late.add(network_id)
+            if container_id not in self._failed:
+                log.warning(fields("vip.not_written", container=container_id, reason=error))
+            self._failed.add(container_id)
+        else:
+            self._failed.discard(container_id)
 
     def _write(
         self, container_id: str, path: Path, network_id: str, shrunk: tuple[str, ...] = ()

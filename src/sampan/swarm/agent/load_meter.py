@@ -56,7 +56,7 @@ class LoadMeter:
 
     async def _measure(self, manager: TaskManager) -> None:
         """Measure the task's CPU load and connection rate, and report them if they changed."""
-        used, now_ns = await manager.controller.measure_usage(), self._clock.now_ns()
+        used, now_ns = await manager.controller.measure_usage(), self._clock.monotonic_ns()
         task = manager.task
         before = self._before.get(task.id)
         self._before[task.id] = now_ns, used

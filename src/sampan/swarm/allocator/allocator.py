@@ -100,7 +100,7 @@ class Allocator(Reconciler[Key]):
             self._crowded.setdefault(error.network_id, {})[key] = None
             return self._refuse(item, error)
         except SampanError as error:
-            self.ask_at(key, self.clock.now_ns() + TRY_AGAIN_NS)
+            self.ask_in(key, TRY_AGAIN_NS)
             return self._refuse(item, error)
 
     def refused(self, group: Group) -> None:

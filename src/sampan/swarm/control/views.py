@@ -127,7 +127,7 @@ def _view_scaling(scaling: ScalingStatus) -> ScalingView:
 
 
 def _view_job(job: JobStatus, schedule: CronSchedule | None) -> JobStatusView:
-    next_ns = find_next_due(schedule, job) if schedule else None
+    next_ns = find_next_due(schedule, job, gotime.now_ns()) if schedule else None
     return JobStatusView(
         JobIteration=ObjectVersion(Index=job.iteration),
         LastExecution=_format_if_set(job.last_execution_ns),

@@ -46,13 +46,13 @@ class Barriers(Collaborator, kw_only=True):
 
     async def settle(self, revision: int) -> None:
         """Wait until this manager's nodes have applied this revision, at most PATIENCE_NS."""
-        give_up_ns = self.clock.now_ns() + PATIENCE_NS
+        give_up_ns = self.clock.monotonic_ns() + PATIENCE_NS
         while self.followed() < revision:
-            if self.clock.now_ns() >= give_up_ns:
+            if self.clock.monotonic_ns() >= give_up_ns:
                 return
             await self.clock.sleep(POLL_NS)
         barriers = [(session, session.ask_barrier()) for session in self.sessions()]
         while any(not session.has_passed(number) for session, number in barriers):
-            if self.clock.now_ns() >= give_up_ns:
+            if self.clock.monotonic_ns() >= give_up_ns:
                 return
             await self.clock.sleep(POLL_NS)

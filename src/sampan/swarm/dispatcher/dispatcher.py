@@ -24,7 +24,7 @@ from sampan.swarm.dispatcher.assignments import Assignments
 from sampan.swarm.dispatcher.barriers import Barriers, OtherNodes
 from sampan.swarm.dispatcher.registration import Registrar
 from sampan.swarm.dispatcher.report_writer import ReportWriter
-from sampan.swarm.dispatcher.sessions import NodeSession, NoSuchSession
+from sampan.swarm.dispatcher.sessions import NodeSession, NoSuchSession, measure_stall_ns
 from sampan.swarm.messages import Down, Goodbye, Hello, ManagerAddresses, Myself, TaskReport
 from sampan.swarm.model import Node, NodeDescription, NodeStatus, Task, Volume
 from sampan.swarm.networkmap import NetworkStates
@@ -259,10 +259,10 @@ class NodeDispatcher:
     async def _expire(self) -> None:
         """Periodically end the sessions whose heartbeats are overdue, until cancelled."""
         while True:
-            await self._clock.sleep(EXPIRY_CHECK_NS)
-            now_ns = self._clock.now_ns()
+            stall_ns = await measure_stall_ns(self._clock, EXPIRY_CHECK_NS)
             for session in list(self._sessions.values()):
-                if session.expires_ns <= now_ns:
+                session.expires_ns += stall_ns
+                if session.expires_ns <= self._clock.monotonic_ns():
                     await self._give_up(session)
 
     async def _give_up(self, session: NodeSession) -> None:

@@ -16,7 +16,7 @@ from sampan.lib.concurrency.clock import NANOS, Clock
 from sampan.lib.log import fields
 from sampan.swarm.dispatcher.dispatcher import get_period_ns
 from sampan.swarm.dispatcher.registration import Registrar
-from sampan.swarm.dispatcher.sessions import MISSED
+from sampan.swarm.dispatcher.sessions import MISSED, measure_stall_ns
 from sampan.swarm.model import Node
 from sampan.swarm.states import NodeState
 from sampan.swarm.store.interface import Store
@@ -46,32 +46,30 @@ class Liveness:
         self._clock = clock
         self._claimants = claimants
         self._registrar = Registrar(store, clock)
-        self._seen_ns: dict[str, int] = {}
+        self._seen_ns: dict[tuple[str, int], int] = {}  # by node id and session
 
     async def run(self) -> None:
         while True:
             period_ns = get_period_ns(self._store.tables)
             await self._look(period_ns)
-            await self._clock.sleep(period_ns)
+            stall_ns = await measure_stall_ns(self._clock, period_ns)
+            self._seen_ns = {key: seen_ns + stall_ns for key, seen_ns in self._seen_ns.items()}
 
     async def _look(self, period_ns: int) -> None:
         """Ask all managers for their sessions, and mark nodes that long had none as down."""
         asked = [self._ask_claims(each, period_ns) for each in self._claimants()]
         claims = {claim for answer in await asyncio.gather(*asked) for claim in answer.items()}
-        now_ns = self._clock.now_ns()
-        ready = [
-            node
+        now_ns = self._clock.monotonic_ns()
+        ready = {
+            (node.id, node.status.since_ns): node
             for node in self._store.tables.all(Node)
             if node.status.state not in {NodeState.DOWN, NodeState.UNKNOWN}
-        ]
-        self._seen_ns = {
-            node.id: now_ns
-            if (node.id, node.status.since_ns) in claims
-            else max(self._seen_ns.get(node.id, now_ns), node.status.since_ns)
-            for node in ready
         }
-        for node in ready:
-            if now_ns - self._seen_ns[node.id] > MISSED * period_ns + GRACE_NS:
+        self._seen_ns = {
+            key: now_ns if key in claims else self._seen_ns.get(key, now_ns) for key in ready
+        }
+        for key, node in ready.items():
+            if now_ns - self._seen_ns[key] > MISSED * period_ns + GRACE_NS:
                 await self._give_up(node)
 
     async def _ask_claims(self, claimant: Claimant, period_ns: int) -> Mapping[str, int]:

@@ -21,6 +21,16 @@ MISSED = 3  # heartbeats
 KEEPALIVE_NS = 5 * NANOS
 
 
+async def measure_stall_ns(clock: Clock, duration_ns: int) -> int:
+    """Sleep, and return how long this process stood still beyond that, as in a paused machine.
+
+    It heard no heartbeats then, so that time isn't held against nodes.
+    """
+    due_ns = clock.monotonic_ns() + duration_ns
+    await clock.sleep(duration_ns)
+    return clock.monotonic_ns() - due_ns
+
+
 class NoSuchSession(NotFound):
     def __init__(self) -> None:
         super().__init__("node session is invalid")
@@ -42,7 +52,7 @@ class NodeSession:
         self.node_id = node_id
         self.since_ns = since_ns
         self.period_ns = period_ns
-        self.expires_ns = 0
+        self.expires_ns = 0  # by the monotonic clock
         self.gone = asyncio.Event()  # its stream has ended
         self._assignments = assignments
         self._clock = clock
@@ -56,7 +66,7 @@ class NodeSession:
 
     def touch(self) -> None:
         """Extend the session by three heartbeat periods."""
-        self.expires_ns = self._clock.now_ns() + MISSED * self.period_ns
+        self.expires_ns = self._clock.monotonic_ns() + MISSED * self.period_ns
 
     def send(self, message: Down) -> None:
         self._queue.append(message)

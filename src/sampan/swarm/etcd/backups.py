@@ -62,7 +62,7 @@ class Backups:
             partial.rename(self._folder / name)
         finally:
             partial.unlink(missing_ok=True)
-        await self._workers.run(self._prune)
+        await self._workers.run(self._prune, name)
         return self._folder / name
 
     async def _receive(self, path: Path) -> None:
@@ -74,9 +74,12 @@ class Backups:
             out.flush()
             await self._workers.run(os.fsync, out.fileno())
 
-    def _prune(self) -> None:
+    def _prune(self, newest: str) -> None:
+        """Remove old snapshots, and those that a wrong clock has named after the `newest`."""
         fsync_dir(self._folder)
-        for old in list_snapshots(self._folder)[:-KEPT]:
+        found = list_snapshots(self._folder)
+        kept = [path for path in found if path.name <= newest][-KEPT:]
+        for old in set(found).difference(kept):
             old.unlink(missing_ok=True)
 
 

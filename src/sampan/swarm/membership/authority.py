@@ -86,7 +86,13 @@ def derive_node_id(csr: str) -> str:
 
 
 def issue_certificate(
-    cluster: Cluster, node_id: str, role: str, csr: str, address: str = ""
+    cluster: Cluster,
+    node_id: str,
+    role: str,
+    csr: str,
+    address: str = "",
+    *,
+    backdated: bool = False,
 ) -> str:
     """Sign a node's certificate; during a rotation append the intermediate."""
     certificate = ca.sign(
@@ -96,6 +102,7 @@ def issue_certificate(
         life=timedelta(seconds=cluster.spec.CAConfig.NodeCertExpiry / NANOS),
         # a worker must not be able to pass for a manager's address
         addresses=(address,) if role == "manager" and address else (),
+        backdated=backdated,
     )
     return certificate.decode() + cluster.next_ca_cross
 
@@ -142,7 +149,14 @@ class Authority:
         root = get_signing_root(cluster)
         urls = list_signer_urls(cluster, root.certificate.decode())
         if not urls and root.key:
-            return issue_certificate(cluster, node.id, node.role, request.csr, request.address)
+            return issue_certificate(
+                cluster,
+                node.id,
+                node.role,
+                request.csr,
+                request.address,
+                backdated=request.backdated,
+            )
         identity = NodeSubject(node.id, node.role, cluster.id)
         address = request.address if node.role == "manager" else ""
         text = await self._external.sign(

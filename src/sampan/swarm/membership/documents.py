@@ -16,10 +16,11 @@ class CertificateRequest(MembershipDocument, frozen=True, kw_only=True):
     """POST /ca/certificate: with a token to join, or by the certificate in use to renew.
 
     `address` is where other managers reach the node, without a port: a manager's certificate
-    names it.
+    names it. Only a node that keeps the time of issue itself may ask for a `backdated` one.
     """
 
     csr: str
+    backdated: bool = False
     token: str = ""
     availability: str = ""
     address: str = ""

@@ -71,6 +71,7 @@ class Keyring(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     certificate: str
     key: str
     roots: str
+    renewed_s: int = 0  # Unix time; a renewed certificate is backdated
     data_keys: tuple[bytes, ...] = ()
     unlock_key: str = ""  # with which the file is encrypted
     founding: Cluster | None = None  # made by `init`, and not yet in the store

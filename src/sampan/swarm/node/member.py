@@ -187,7 +187,9 @@ class MemberRole:
         keyring, state = self._keyring, self._identity.state
         key = ca.generate_key().decode()
         csr, address = ca.make_request(key.encode()).decode(), split_address(state.advertise)[0]
-        issued = await self._asked.ask(CERTIFICATE, CertificateRequest(csr=csr, address=address))
+        request = CertificateRequest(csr=csr, address=address, backdated=True)
+        issued = await self._asked.ask(CERTIFICATE, request)
+        keyring = replace(keyring, renewed_s=int(datetime.now(UTC).timestamp()))
         await self._identity.keep(
             replace(keyring, certificate=issued.certificate, key=key, roots=issued.roots)
         )
@@ -219,7 +221,9 @@ class MemberRole:
 
     def _choose_renewal(self) -> datetime:
         """Choose the time at which this node's certificate is to be renewed."""
-        return ca.choose_renewal(self._keyring.certificate.encode(), CHANCE)
+        return ca.choose_renewal(
+            self._keyring.certificate.encode(), CHANCE, self._keyring.renewed_s
+        )
 
 
 def _find_issuer_key(roots: str, certificate: str) -> str:

@@ -52,7 +52,7 @@ class Autoscaler(Reconciler[str]):
         if service is None or scaling is None:
             return
         now_ns = self.clock.now_ns()
-        self.ask_each(key, PERIOD_NS)
+        self.ask_in(key, PERIOD_NS)
         for task in self.tables.tasks_of(key):  # of a service that didn't scale when it was made
             if is_wanted(task) and not task.metered:
                 yield [Update(replace(task, metered=True))]

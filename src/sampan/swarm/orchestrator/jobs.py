@@ -47,7 +47,7 @@ class Jobs(Reconciler[str]):
             return () if event.action == StoreAction.REMOVED or not is_job(item) else (item.id,)
         if isinstance(item, Task) and item.job_iteration is not None:
             if has_task_ended(item):  # many together: a look costs as much as the job has tasks
-                self.ask_at(item.service_id, self.clock.now_ns() + TOGETHER_NS)
+                self.ask_in(item.service_id, TOGETHER_NS)
             return ()
         if isinstance(item, Node) and affects_placement(event):
             return [

@@ -11,7 +11,7 @@ A service's history is at least one longer than its restart attempts: they are c
 
 from collections.abc import Iterable, Iterator
 
-from sampan.lib.concurrency.clock import NANOS
+from sampan.lib.concurrency.clock import NANOS, is_ahead
 from sampan.swarm.model import Cluster, Node, Service, Task
 from sampan.swarm.orchestrator.policies import get_restart_policy, is_job
 from sampan.swarm.orchestrator.tasks import (
@@ -160,7 +160,10 @@ class OrphanReaper(Reconciler[str]):
         if node is not None:
             if node.status.state != NodeState.DOWN:
                 return
-            lost_at_ns = node.status.since_ns + ORPHANED_AFTER_NS
+            down_ns = min(node.status.since_ns, node.updated_ns)
+            if is_ahead(down_ns, self.clock.now_ns()):
+                yield [Update(node)]  # the wait begins anew with its `updated_ns`
+            lost_at_ns = down_ns + ORPHANED_AFTER_NS
             if self.clock.now_ns() < lost_at_ns:
                 self.ask_at(key, lost_at_ns)
                 return

@@ -9,6 +9,7 @@ from collections.abc import Iterable, Iterator
 
 from msgspec.structs import replace
 
+from sampan.lib.concurrency.clock import is_recent
 from sampan.swarm.model import Node, Service, Task
 from sampan.swarm.orchestrator.balance import choose_moves
 from sampan.swarm.orchestrator.policies import Mode, get_mode, get_replicas
@@ -46,18 +47,20 @@ class Rebalancer(Reconciler[str]):
         pace_ns = get_rebalance_ns(service.spec) if service else 0
         if service is None or not pace_ns or find_unsettled(service, self.tables):
             if pace_ns:
-                self.ask_each(key, pace_ns)
+                self.ask_in(key, pace_ns)
             return []
         now_ns = self.clock.now_ns()
         wanted = [task for task in self.tables.tasks_of(key) if is_wanted(task)]
-        newest_ns = max((task.created_ns for task in wanted), default=0)
-        nodes = list_targets(self.tables)
-        trusted = [node for node in nodes if node.status.since_ns + pace_ns <= now_ns]
-        if len(trusted) < len(nodes):
-            latest_ns = max(node.status.since_ns for node in nodes)
-            self.ask_at(key, latest_ns + pace_ns)
-        if newest_ns + pace_ns > now_ns:
-            self.ask_at(key, newest_ns + pace_ns)
+        trusted = []
+        for node in list_targets(self.tables):
+            if is_recent(node.status.since_ns, pace_ns, now_ns):
+                self.ask_at(key, node.status.since_ns + pace_ns)
+            else:
+                trusted.append(node)
+        if young := [
+            one.created_ns for one in wanted if is_recent(one.created_ns, pace_ns, now_ns)
+        ]:
+            self.ask_at(key, max(young) + pace_ns)
             return []
         first = next(choose_moves(service, self.tables, trusted), None)
         return [] if first is None else [[plan_move(first)]]

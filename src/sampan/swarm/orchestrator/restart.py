@@ -14,7 +14,7 @@ restarts (the reaper keeps as many as that needs), so that a new leader knows wh
 
 from collections.abc import Iterable, Iterator, Sequence
 
-from sampan.lib.concurrency.clock import Clock
+from sampan.lib.concurrency.clock import Clock, is_recent
 from sampan.swarm.model import Node, Service, Task
 from sampan.swarm.orchestrator.policies import Condition, Mode, get_mode, get_restart_policy, is_job
 from sampan.swarm.orchestrator.starter import TaskStarter
@@ -56,7 +56,7 @@ def may_restart(task: Task, slot: Iterable[Task], now_ns: int, *, job: bool = Fa
     ]
     restarts = sort_by_age(alike)[1:]
     if policy.window_ns:
-        restarts = [each for each in restarts if each.created_ns >= now_ns - policy.window_ns]
+        restarts = [one for one in restarts if is_recent(one.created_ns, policy.window_ns, now_ns)]
     return len(restarts) < policy.max_attempts
 
 
@@ -108,11 +108,10 @@ class Restarter(Reconciler[str]):
             return []  # its place is gone with the node
         if is_job(service) and task.status.state == TaskState.COMPLETE:
             return []  # done, and remembered as such
-        if has_task_ended(task) and task.desired_state == TaskState.READY:
-            due_ns = self._starter.due_ns(task)
-            if self.clock.now_ns() < due_ns:
-                self.ask_at(key, due_ns)
-                return []
+        is_rejected = has_task_ended(task) and task.desired_state == TaskState.READY
+        if is_rejected and (delay_ns := self._starter.measure_delay_ns(task)) > 0:
+            self.ask_in(key, delay_ns)
+            return []
         slot = self.tables.tasks_at(get_place(task))
         stays = _is_handing_over(task, node)
         if stays and find_heir(each for each in slot if is_wanted(each)) is not None:

@@ -144,7 +144,7 @@ class RollingUpdate:
         if task.id not in self._ran_at:
             return
         if task.status.state == TaskState.RUNNING and not self._ran_at[task.id]:
-            self._ran_at[task.id] = self._clock.now_ns()
+            self._ran_at[task.id] = self._clock.monotonic_ns()
         if gone or task.status.state >= TaskState.RUNNING or not is_wanted(task):
             self._arrived[task.id].set()
         if has_task_ended(task) and task.status.state != TaskState.SHUTDOWN:
@@ -202,7 +202,7 @@ class RollingUpdate:
     def _count_failure(self, task: Task) -> None:
         """Count a new task's failure; pause or roll back once too many have failed."""
         policy, ran_at = self._policy, self._ran_at[task.id]
-        late = ran_at and self._clock.now_ns() - ran_at > self._monitor_ns
+        late = ran_at and self._clock.monotonic_ns() - ran_at > self._monitor_ns
         if late or task.id in self._failed or policy.failure_action == FailureAction.CONTINUE:
             return
         self._failed.add(task.id)
@@ -263,7 +263,7 @@ class RollingUpdate:
         present = present or self._list_resting(slot)
         clean = [task for task in present if not self._is_dirty(task)]
         if clean:
-            kept = max(clean, key=lambda task: (task.desired_state, task.created_ns))
+            kept = max(clean, key=lambda task: (task.desired_state, task.first_version))
             return plan_shutdown(task for task in present if task.id != kept.id)
         if not present:
             return []  # the slot was taken away meanwhile

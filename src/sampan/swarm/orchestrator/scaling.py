@@ -13,7 +13,7 @@ from collections.abc import Mapping, Sequence
 from msgspec import Struct
 from msgspec.structs import replace
 
-from sampan.lib.concurrency.clock import NANOS
+from sampan.lib.concurrency.clock import NANOS, is_ahead, is_recent
 from sampan.swarm.model import ScalingStatus
 
 NEAR = 0.1
@@ -73,7 +73,7 @@ def decide_replicas(
     if bounded != count:
         reason = f"between {scaling.least} and {scaling.most} are asked for"
         return bounded, _record_change(count, bounded, reason, now_ns)
-    if not loads or now_ns < status.changed_ns + SETTLE_NS:
+    if not loads or is_recent(status.changed_ns, SETTLE_NS, now_ns):
         return count, status
     wanted, reason = compute_replicas(scaling, count, loads)
     if wanted > count:
@@ -81,7 +81,7 @@ def decide_replicas(
     if wanted == count:
         return count, replace(status, low_since_ns=0, peak=0)
     peak = max(wanted, status.peak)
-    since_ns = status.low_since_ns or now_ns
+    since_ns = now_ns if is_ahead(status.low_since_ns, now_ns) else status.low_since_ns or now_ns
     if now_ns >= since_ns + scaling.calm_ns:
         reason = f"fewer would have done for {scaling.calm_ns // NANOS} s; {reason}"
         return peak, _record_change(count, peak, reason, now_ns)

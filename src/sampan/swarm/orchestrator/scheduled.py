@@ -8,7 +8,7 @@ from collections.abc import Iterable, Iterator
 
 from msgspec.structs import replace
 
-from sampan.lib.concurrency.clock import NANOS
+from sampan.lib.concurrency.clock import LOOK_NS, correct_due, is_ahead
 from sampan.lib.cron import CronSchedule
 from sampan.swarm.model import JobStatus, Node, Service, Task
 from sampan.swarm.orchestrator.policies import Mode, get_job_counts, get_mode
@@ -17,8 +17,6 @@ from sampan.swarm.reconciler import Group, Reconciler
 from sampan.swarm.service_labels import REPLACE, WAIT, find_schedule, get_overlap
 from sampan.swarm.states import TaskState
 from sampan.swarm.store.interface import StoreAction, StoreEvent, Update
-
-LOOK_EVERY_NS = 60 * NANOS  # clocks are set, machines sleep
 
 
 class ScheduledJobs(Reconciler[str]):
@@ -44,17 +42,14 @@ class ScheduledJobs(Reconciler[str]):
         if service is None or schedule is None or (job := service.job) is None:
             return []
         now_ns = self.clock.now_ns()
-        due_ns = find_next_due(schedule, job)
+        due_ns = find_next_due(schedule, job, now_ns)
         if due_ns is None or now_ns < due_ns:
-            if due_ns is not None and due_ns < now_ns + LOOK_EVERY_NS:
-                self.ask_at(key, due_ns)
-            else:
-                self.ask_each(key, LOOK_EVERY_NS)
+            self.ask_at(key, due_ns or now_ns + LOOK_NS)
             return []
         overlap = get_overlap(service.spec)
         if overlap != REPLACE and self._is_running(service, job):
             if overlap == WAIT:
-                self.ask_each(key, LOOK_EVERY_NS)  # a task may also be lost with its node
+                self.ask_in(key, LOOK_NS)  # a task may also be lost with its node
                 return []
             skipped = replace(job, considered_ns=now_ns, skipped_ns=due_ns)
             return [[Update(replace(service, job=skipped))]]
@@ -79,9 +74,12 @@ class ScheduledJobs(Reconciler[str]):
         return not (is_global and is_unusable(self.tables.find(Node, task.node_id)))
 
 
-def find_next_due(schedule: CronSchedule, job: JobStatus) -> int | None:
+def find_next_due(schedule: CronSchedule, job: JobStatus, now_ns: int) -> int | None:
     """Return when the job is due next. Older managers record only `last_execution_ns`."""
-    return schedule.find_next_after(max(job.considered_ns, job.last_execution_ns))
+    is_doubted = job.considered_ns and is_ahead(job.last_execution_ns, now_ns)
+    since_ns = job.considered_ns if is_doubted else max(job.considered_ns, job.last_execution_ns)
+    due_ns = schedule.find_next_after(since_ns)
+    return due_ns and correct_due(due_ns, now_ns, schedule.find_next_after)
 
 
 def begin_run(job: JobStatus, now_ns: int) -> JobStatus:

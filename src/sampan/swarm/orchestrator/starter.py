@@ -39,6 +39,7 @@ class TaskStarter(Reconciler[str]):
     def __init__(self, store: Store, clock: Clock) -> None:
         super().__init__(store, clock)
         self._delays: dict[str, int] = {}
+        self._made_ns: dict[str, int] = {}  # by the monotonic clock
 
     def expect(self, task_id: str, delay_ns: int) -> None:
         """Note that a task is about to be created, and may start `delay_ns` after that."""
@@ -47,6 +48,7 @@ class TaskStarter(Reconciler[str]):
     def forget(self, task_id: str) -> None:
         """Drop the start delay that was noted for the task."""
         self._delays.pop(task_id, None)
+        self._made_ns.pop(task_id, None)
 
     def seed(self) -> Iterator[str]:
         """Yield the ids of all tasks that wait to start, to plan at the start."""
@@ -69,27 +71,30 @@ class TaskStarter(Reconciler[str]):
             return [each.id for task in there for each in self._list_waiting_at(task)]
         return ()
 
-    def due_ns(self, task: Task) -> int:
-        """Return when the delay of a task that is desired ready ends, even if the task has
-        ended.
-        """
-        return task.created_ns + self._delays.get(task.id, get_restart_policy(task.spec).delay_ns)
+    def measure_delay_ns(self, task: Task) -> int:
+        """Return the remaining delay of a task that is desired ready, even if it has ended."""
+        delay_ns = self._delays.get(task.id, get_restart_policy(task.spec).delay_ns)
+        return delay_ns - self._measure_age_ns(task)
+
+    def _measure_age_ns(self, task: Task) -> int:
+        """Return the task's age, for which the time of day is asked only once."""
+        now_ns, age_ns = self.clock.monotonic_ns(), max(0, self.clock.now_ns() - task.created_ns)
+        return now_ns - self._made_ns.setdefault(task.id, now_ns - age_ns)
 
     def plan(self, key: str) -> Iterable[Group]:
         """Plan to start the waiting task once its delay is over and its predecessors are gone."""
         task = self.tables.find(Task, key)
         if task is None or not _is_waiting(task):
             return []
-        now_ns, due_ns = self.clock.now_ns(), self.due_ns(task)
-        if now_ns < due_ns:
-            self.ask_at(key, due_ns)
+        if (delay_ns := self.measure_delay_ns(task)) > 0:
+            self.ask_in(key, delay_ns)
             return []
         if has_moving_volumes(task.spec) and (older := self._list_holders(task)):
             return [self._retire(task, older)]
-        patience_ns = task.created_ns + LONGEST_WAIT_NS
+        patience_ns = LONGEST_WAIT_NS - self._measure_age_ns(task)
         slot = self.tables.tasks_at(get_place(task))
-        if now_ns < patience_ns and any(map(self._is_blocking, slot)):
-            self.ask_at(key, patience_ns)
+        if patience_ns > 0 and any(map(self._is_blocking, slot)):
+            self.ask_in(key, patience_ns)
             return []
         service = self.tables.find(Service, task.service_id)
         runs_once = service is not None and is_job(service)

@@ -155,7 +155,7 @@ def affects_placement(event: StoreEvent) -> bool:
 
 def sort_by_age(tasks: Iterable[Task]) -> list[Task]:
     """Return the tasks, oldest first."""
-    return sorted(tasks, key=lambda task: (task.created_ns, task.version, task.id))
+    return sorted(tasks, key=lambda task: (task.first_version, task.created_ns, task.id))
 
 
 def is_dirty(service: Service, task: Task, tables: Tables) -> bool:

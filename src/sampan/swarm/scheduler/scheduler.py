@@ -64,7 +64,7 @@ class Scheduler(Reconciler[Key]):
 
     def plan(self, key: Key) -> Iterable[Group]:
         """Assign the key's pending tasks to nodes, or confirm a task's preassigned node."""
-        self._tried_ns[key] = self.clock.now_ns()
+        self._tried_ns[key] = self.clock.monotonic_ns()
         found = [self.tables.find(Task, each) for each in self._waiting.get(key, ())]
         tasks = [task for task in found if task is not None and _is_pending(task)]
         if not tasks:
@@ -105,11 +105,11 @@ class Scheduler(Reconciler[Key]):
 
     def _note_end(self, task: Task) -> None:
         """Note a failed task against its node, and retry the waiting tasks soon."""
-        now_ns = self.clock.now_ns()
+        now_ns = self.clock.monotonic_ns()
         if task.status.state in {TaskState.FAILED, TaskState.REJECTED}:
             self._nodes.note_failure(task, now_ns)
         for key in self._waiting:  # maybe there is room now; not more often than that
-            self.ask_at(key, max(now_ns, self._tried_ns.get(key, 0) + RETRY_NS))
+            self.ask_in(key, self._tried_ns.get(key, 0) + RETRY_NS - now_ns)
 
     def _wait_for_node(self, task: Task) -> Key:
         """Add the task to those that wait for a node, and return its key."""
@@ -133,7 +133,7 @@ class Scheduler(Reconciler[Key]):
         version: Version = (first.service_id, first.spec_version)
         pipeline = FilterPipeline(first, self.tables)
         choice = make_choice(
-            self._nodes, list_spread_labels(first.spec), version, self.clock.now_ns()
+            self._nodes, list_spread_labels(first.spec), version, self.clock.monotonic_ns()
         )
         why = ""
         for task in tasks:

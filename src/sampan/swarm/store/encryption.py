@@ -6,7 +6,7 @@
     rest      AES-256-GCM of the JSON; the object's key in etcd is authenticated with it
 
 So neither etcd's files nor its snapshots give away secrets, environment variables or the CA's key,
-and a value can't be moved to another key. `version` isn't stored: it is etcd's revision of the key.
+and a value can't be moved to another key. The versions aren't stored: etcd keeps them for each key.
 All managers have the data keys; they keep them in their keyrings (membership/files.py).
 """
 
@@ -46,7 +46,7 @@ class ObjectCipher:
         self._current = _derive_key_id(keys[-1])
 
     def seal(self, key: str, item: Object) -> bytes:
-        plain = msgspec.json.encode(replace(item, version=0))
+        plain = msgspec.json.encode(replace(item, version=0, first_version=0))
         nonce = secrets.token_bytes(_NONCE_BYTES)
         sealed = self._ciphers[self._current].encrypt(nonce, plain, key.encode())
         return _FORMAT + self._current + nonce + sealed

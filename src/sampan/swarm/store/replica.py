@@ -16,6 +16,8 @@ import logging
 from collections.abc import Iterable
 from itertools import groupby
 
+from msgspec.structs import replace
+
 from sampan.lib.log import fields
 from sampan.swarm.etcd.client import (
     Answer,
@@ -167,7 +169,8 @@ class Replica:
             return None  # names and lanes
         try:
             stored = decode_base64(value["value"])
-            return self._sealer.open(key, kind, stored, int(value["mod_revision"]))
+            item = self._sealer.open(key, kind, stored, int(value["mod_revision"]))
+            return replace(item, first_version=int(value["create_revision"]))
         except Unreadable as error:
             log.error(fields("record unreadable", key=key, reason=error.message))
             return None

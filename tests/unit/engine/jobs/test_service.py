@@ -40,7 +40,7 @@ class World:
     def __init__(self, documents):
         self.documents, self.containers, self.live = documents, {}, LiveContainers()
         self.background, self.minute, self.is_full = Background(), 1, False
-        self.tick = asyncio.Event()
+        self.tick, self.ahead = asyncio.Event(), 0
 
     async def end(self):
         await self.go_to(self.minute)
@@ -95,6 +95,9 @@ class World:
         return [run.trigger.scheduled_at_nano // MINUTE for run in await self.list_runs()]
 
     def now_ns(self):
+        return (self.minute + self.ahead) * MINUTE
+
+    def monotonic_ns(self):
         return self.minute * MINUTE
 
     async def sleep(self, _duration_ns):
@@ -297,3 +300,35 @@ async def test_creating_again_needs_a_spec_that_means_the_same(world):
 def test_bad_specs_are_refused(spec, why):
     with pytest.raises(InvalidArgument, match=why):
         hash_spec(spec)
+
+
+@pytest.mark.parametrize("meanwhile", ["nothing", "restart", "run"])
+async def test_a_schedule_follows_the_corrected_clock(world, meanwhile):
+    await world.add(every_ten_minutes())
+    world.ahead = 30 * 1440
+    await world.go_to(2)
+    await world.exit()
+    world.ahead = 0
+    if meanwhile != "nothing":
+        await (world.restart() if meanwhile == "restart" else world.run_once(0))
+    await world.go_to(3)
+    await world.go_to(10)
+    assert (await world.list_runs())[-1].trigger.fired_at_nano == 10 * MINUTE
+
+
+async def test_a_run_in_place_of_the_next_is_no_wrong_clock(world):
+    await world.add(make_spec(trigger=JobTrigger(schedule=JobSchedule("0 23 * * *"))))
+    await world.run_once(0, reschedule=True)
+    await world.go_to(23 * 60)
+    assert len(await world.list_runs()) == 1
+
+
+@pytest.mark.parametrize("ahead", [-1000, 1000])
+async def test_a_timeout_ignores_the_time_of_day(world, ahead):
+    await world.add(make_spec(timeout_seconds=600))
+    await world.go_to(2000)
+    await world.run_once()
+    world.ahead = ahead
+    for minute, state in ((2009, jobs.RUNNING), (2010, jobs.TIMED_OUT)):
+        await world.go_to(minute)
+        assert (await world.list_runs())[0].state == state

@@ -177,7 +177,8 @@ def test_names_are_taken_once_and_secrets_aren_t_in_the_database(world):
 
 def test_a_webhook_isn_t_told_of_pushes_before_it_was_made(world):
     world.push()
-    hook, _ = world.hook(created_ns=10**19 // 2)
+    world.now *= 2
+    hook, _ = world.hook(created_ns=world.now)
     world.rounds()
     assert not world.deliveries(hook)
     assert not world.got
@@ -214,3 +215,20 @@ def test_a_webhook_is_silent_while_its_maker_may_not_change_the_repository(world
     world.push("3")
     world.rounds()
     assert len(world.got) == 2, "whoever switches it on answers for it"
+
+
+def test_deliveries_follow_the_corrected_clock(world):
+    month_ns = 30 * 86400 * SECOND_NS
+    world.now = 1417566161 * SECOND_NS  # of the pushes
+    world.hook()
+    world.push()
+    world.now, world.up = world.now + month_ns, False
+    world.rounds()
+    world.hook("later", "https://later.example/", created_ns=world.now)
+    world.now, world.up = world.now - month_ns, True
+    world.rounds()
+    world.rounds()
+    assert len(world.got) == 2
+    world.push("2")
+    world.rounds()
+    assert "https://later.example/" in [got[0] for got in world.got]

@@ -4,6 +4,7 @@ import asyncio
 import io
 import socket
 import sys
+import time
 from unittest.mock import patch
 
 import pytest
@@ -171,6 +172,11 @@ def test_a_copy_that_a_dead_hub_had_begun_is_made_by_the_next(hubs, monkeypatch)
     ours.execute(text("UPDATE copies SET claimed_ns = 1"))
     run_due(ours)
     assert get_digest(ours, "crew/left", "1") == image
+    assert not ours.read(rules.is_due)
+    month_ns = time.time_ns() + 30 * 86400 * 10**9  # as a clock that was ahead leaves it
+    ours.execute(text("UPDATE copies SET claimed_ns = :at, due_ns = :at").bindparams(at=month_ns))
+    assert ours.read(rules.is_due)
+    run_due(ours)
     assert not ours.read(rules.is_due)
 
 

@@ -135,3 +135,16 @@ def test_webhooks_and_builds_go_on(yard):
 def test_an_administrator_makes_an_image_official_before_any_other_is(yard):
     answer = Tool(yard, "admiral").patch(APP, namespace="library")
     assert (answer.status, answer.json["namespace"]) == (200, "library")
+
+
+def test_an_old_name_takes_no_push_from_who_has_left_its_namespace(yard):
+    olga = Tool(yard, "olga")
+    olga.put("/v2/orgs/crew/members/bob", role="owner")
+    yard.push("crew/shop", "1", who="bob")
+    assert Tool(yard, "bob").patch("/v2/repositories/crew/shop", namespace="bob").status == 200
+    yard.push("crew/shop", "2", who="bob")
+    olga.delete("/v2/orgs/crew/members/bob")
+    client = yard.docker("crew/shop", "bob")
+    assert client.get("/v2/crew/shop/manifests/2").status == 200
+    assert client.post("/v2/crew/shop/blobs/uploads/").status in {401, 403}
+    yard.push("bob/shop", "3", who="bob")

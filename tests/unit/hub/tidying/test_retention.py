@@ -52,3 +52,8 @@ def test_a_signature_stays_as_long_as_its_image_is_there():
     rule = Retention(newest=1)
     assert going(signed, rule, present={IMAGE, OTHER, CHILD}) == ["old", gone]
     assert going(signed, rule, present={IMAGE}) == ["old", gone, waiting]
+
+
+def test_tags_of_a_clock_that_was_ahead_push_no_newer_tag_out():
+    tags = [tag("wrong", -30), tag("new", 0), tag("old", 1)]
+    assert going(tags, Retention(newest=1)) == ["old"]

@@ -10,7 +10,15 @@ from types import SimpleNamespace
 import pytest
 from sqlalchemy import delete, select, text, update
 
-from sampan.hub.db.schema import ARRIVING, DELETING, LIVE, blobs, repositories, repository_blobs
+from sampan.hub.db.schema import (
+    ARRIVING,
+    DELETING,
+    LIVE,
+    blobs,
+    manifests,
+    repositories,
+    repository_blobs,
+)
 from sampan.hub.v2 import blobs as blobs_module
 from sampan.hub.v2 import disk_reserve
 from sampan.hub.v2.disk_reserve import RESERVE_BYTES
@@ -231,3 +239,20 @@ def test_only_a_lack_of_room_counts_as_such():
     assert disk_reserve.is_full(OSError(errno.ENOSPC, os.strerror(errno.ENOSPC)))
     assert not disk_reserve.is_full(OSError(errno.EIO, os.strerror(errno.EIO)))
     assert not disk_reserve.is_full(ValueError())
+
+
+@pytest.mark.parametrize("loss", ["moved", "removed"])
+def test_a_lifetime_begins_with_the_loss_of_the_tag(hub, loss):
+    child = hub.push_image("", b"old layer")
+    index = hub.push_manifest(index_of(child), "latest")
+    for table in (manifests, repository_blobs, blobs):
+        hub.execute(update(table).values(touched_ns=later(-50)()))
+    if loss == "moved":
+        hub.push_image("latest", b"new layer")
+    else:
+        hub.delete("/v2/team/app/manifests/latest")
+    assert hub.collect(0.5).manifests == 0
+    for digest in (index, child):
+        assert hub.get(f"/v2/team/app/manifests/{digest}").status == 200
+    assert hub.has_blob(b"old layer")
+    assert hub.collect(1.5).manifests == 2

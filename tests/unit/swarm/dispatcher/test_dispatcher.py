@@ -1,5 +1,5 @@
 import asyncio
-from contextlib import aclosing
+from contextlib import aclosing, suppress
 from typing import get_args
 from unittest.mock import AsyncMock, Mock
 
@@ -205,3 +205,26 @@ async def test_a_report_about_another_nodes_task_does_not_displace_the_true_one(
         writer.write("node2", [report("t1", TaskState.FAILED)]),
     )
     assert world.state("t1") == TaskState.RUNNING
+
+
+@pytest.mark.parametrize("event", ["forward", "back", "pause"])
+async def test_neither_a_step_of_the_clock_nor_a_pause_ends_a_session(world, monkeypatch, event):
+    await world.run("t1")
+    dispatcher, status = world.managers[0].dispatcher, world.node.status
+    leader = asyncio.ensure_future(
+        Liveness(world.store, VirtualClock(), lambda: [dispatcher]).run()
+    )
+    await asyncio.sleep(1)
+    if event == "pause":
+        asyncio.get_running_loop().elapsed += 600
+    else:
+        monkeypatch.setattr(
+            VirtualClock, "ahead_ns", (1 if event == "forward" else -1) * 600 * NANOS
+        )
+    with world.store.watch() as commits, suppress(TimeoutError):
+        async with asyncio.timeout(30):
+            async for _ in commits:
+                assert world.node.status.state == status.state
+    await world.agent.kill()
+    assert await until(lambda: world.node.status.state == NodeState.DOWN) < 16
+    leader.cancel()

@@ -1,11 +1,12 @@
 """Which program restores, and how it is asked; what comes of it is an integration test."""
 
 import asyncio
+from types import SimpleNamespace
 
 import pytest
 
 from sampan.errors import NotFound, Unsupported
-from sampan.swarm.etcd.backups import restore
+from sampan.swarm.etcd.backups import Backups, list_snapshots, restore
 from unit.swarm.etcd.test_process import settings
 
 
@@ -43,3 +44,11 @@ def test_without_either_the_package_is_named(tmp_path, member):
 def test_without_a_snapshot_there_is_nothing_to_do(tmp_path, member):
     with pytest.raises(NotFound):
         asyncio.run(restore(tmp_path, member))
+
+
+def test_snapshots_of_a_clock_that_was_ahead_dont_displace_the_newest(tmp_path):
+    names = ["20260101T0.snap", "20260102T0.snap", *(f"2099{n:04}T0.snap" for n in range(50))]
+    for name in names:
+        (tmp_path / name).touch()
+    Backups._prune(SimpleNamespace(_folder=tmp_path), names[1])
+    assert [path.name for path in list_snapshots(tmp_path)] == names[:2]

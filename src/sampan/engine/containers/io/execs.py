@@ -1,7 +1,7 @@
 """Additional processes in running containers: create, start, inspect, resize.
 
 An exec is a record in memory: like dockerd, a restarted daemon has forgotten its execs (their
-processes go on and end with the container).
+processes go on and end with the container). Those that don't run are forgotten after a time.
 
     created --start--> running --exit--> exited        derived from `task` and `exit_code`
 """
@@ -31,7 +31,10 @@ from sampan.wire.stdcopy import Demultiplexer
 
 SETTLE_S = 2.0
 START_S = 10.0  # what a resize waits for the start: clients send it as soon as they have their 101
-KEPT_FINISHED = 256  # ended execs that inspect still answers for
+KEPT_S = 600.0  # inspect answers for so long after an exec's end; dockerd's for 5 to 10 minutes
+PROBE_KEPT_S = 10.0
+UNSTARTED_KEPT_S = 3600.0
+PROBE_START_S = 30.0  # as in dockerd, this doesn't count for a health check's timeout
 
 
 class NoSuchExec(NotFound):
@@ -55,6 +58,8 @@ class _Exec(Struct):
     config: ExecCreate
     keys: bytes
     run_started_ns: int  # names the container's run that it belongs to
+    kept_s: float = KEPT_S
+    expiry: asyncio.TimerHandle | None = None
     pid: int = 0
     exit_code: int | None = None
     started: bool = False
@@ -91,8 +96,8 @@ class Execs(ContainerVerb, kw_only=True):
         made = _Exec(ExecId(random_id()), container.id, request, keys, container.state.started_ns)
         if request.ConsoleSize and request.Tty:
             made.console_size = (request.ConsoleSize[0], request.ConsoleSize[1])
-        self._forget_oldest()
         self._execs[made.id] = made
+        self._forget_after(made, UNSTARTED_KEPT_S)
         self._publish(made, f"exec_create: {made.command}")
         return made.id
 
@@ -117,15 +122,16 @@ class Execs(ContainerVerb, kw_only=True):
             raise Conflict(f"Container {text} is paused, unpause the container before exec")
         return container
 
-    def _forget_oldest(self) -> None:
-        """Forget the oldest execs that have ended or can't be started any more."""
-        over = [
-            one.id
-            for one in self._execs.values()
-            if one.finished.is_set() or not (one.started or self._has_run(one))
-        ]
-        for exec_id in over[:-KEPT_FINISHED]:
-            del self._execs[exec_id]
+    def _forget_after(self, this: _Exec, delay_s: float) -> None:
+        """Forget the exec after the delay, in place of an earlier delay, unless it runs then."""
+
+        def forget() -> None:
+            if not this.running:
+                self._execs.pop(this.id, None)
+
+        if this.expiry is not None:
+            this.expiry.cancel()
+        this.expiry = asyncio.get_running_loop().call_later(delay_s, forget)
 
     def _has_run(self, this: _Exec) -> bool:
         """Return whether the container's run for which the exec was created still goes on."""
@@ -158,6 +164,7 @@ class Execs(ContainerVerb, kw_only=True):
         except BaseException as error:
             this.exit_code = error.exit_code if isinstance(error, LaunchFailed) else 126
             this.finished.set()
+            self._forget_after(this, this.kept_s)
             if isinstance(error, LaunchFailed) and error.exit_code in {126, 127}:
                 raise InvalidArgument(error.message) from error
             raise
@@ -174,7 +181,7 @@ class Execs(ContainerVerb, kw_only=True):
             stdin=this.config.AttachStdin,
             keys=this.keys,
             on_detach=lambda: self._publish(this, "exec_detach"),
-            on_end=lambda: _settle(this),
+            on_end=lambda: self._settle(this),
             reshape=_choose_converter(terminal=this.config.Tty, raw=request.Tty),
         )
 
@@ -205,24 +212,34 @@ class Execs(ContainerVerb, kw_only=True):
         """Wait for an exec process, record its exit code, and publish "exec_die"."""
         this.exit_code = await task.wait()
         this.finished.set()
+        self._forget_after(this, this.kept_s)
         self._publish(this, "exec_die", exitCode=str(this.exit_code))
+
+    async def _settle(self, this: _Exec) -> None:
+        """Wait briefly for the exit code, which clients ask for as soon as the output ends."""
+        self._forget_after(this, this.kept_s)  # a slow reader gets here long after the exit
+        with suppress(TimeoutError):
+            async with asyncio.timeout(SETTLE_S):
+                await this.finished.wait()
 
     async def run(
         self, container: Container, argv: tuple[str, ...], *, limit_s: float, keep_bytes: int
     ) -> tuple[int, bytes]:
         """Run a health probe; return its exit code and first output.
 
-        After `limit_s` the process is killed and ProbeTimedOut is raised.
+        When the process has run for `limit_s`, it is killed and ProbeTimedOut is raised.
         """
         frames, kept = Demultiplexer(), bytearray()
         session, starting, this = None, None, None
         try:
-            async with asyncio.timeout(limit_s):
+            async with asyncio.timeout(PROBE_START_S) as limit:
                 request = ExecCreate(Cmd=list(argv), AttachStdout=True, AttachStderr=True)
                 this = self._get(await self.create(container.id, request))
+                this.kept_s = PROBE_KEPT_S
                 starting = asyncio.ensure_future(self.start(this.id, ExecStart()))
                 session = await asyncio.shield(starting)
                 assert session is not None
+                limit.reschedule(asyncio.get_running_loop().time() + limit_s)
                 while data := await session.read():
                     for _, payload in frames.feed(data):
                         kept += payload[: max(0, keep_bytes - len(kept))]
@@ -308,10 +325,3 @@ async def _end_late(this: _Exec, starting: "asyncio.Task[ProcessSession | None]"
             await this.task.kill(9)
         finally:
             await session.aclose()
-
-
-async def _settle(this: _Exec) -> None:
-    """Wait briefly for the exit code, which clients ask for as soon as the output ends."""
-    with suppress(TimeoutError):
-        async with asyncio.timeout(SETTLE_S):
-            await this.finished.wait()

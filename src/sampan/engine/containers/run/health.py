@@ -10,6 +10,7 @@ it is tried again after the next failed probe. A label of the image says nothing
 
 import asyncio
 import logging
+import time
 from functools import partial
 from typing import Protocol
 
@@ -67,12 +68,13 @@ class HealthChecks(ContainerVerb, kw_only=True):
     async def _probe_forever(
         self, container_id: ContainerId, started_ns: int, probe: rules.Probe
     ) -> None:
+        began_ns = time.monotonic_ns() - max(0, gotime.now_ns() - started_ns)
         while True:
             container = self.registry.find(container_id)
             if container is None or container.state.health is None:
                 return
             pause_ns = rules.pause_before_next_ns(
-                container.state.health, probe, started_ns=started_ns, now_ns=gotime.now_ns()
+                container.state.health, probe, age_ns=time.monotonic_ns() - began_ns
             )
             if container.succession and container.succession.role != RETIRED:  # an update waits
                 pause_ns = min(pause_ns, gotime.NANOS)
@@ -81,8 +83,9 @@ class HealthChecks(ContainerVerb, kw_only=True):
             if container is None or container.state.started_ns != started_ns:
                 return
             if container.state.status == "running":
+                age_ns = time.monotonic_ns() - began_ns
                 result = await self._probe(container, probe)
-                await self._record(container_id, result, probe, started_ns)
+                await self._record(container, result, probe, age_ns)
 
     async def _probe(self, container: Container, probe: rules.Probe) -> HealthResult:
         """Run the health check once in the container; a timeout or error gives code -1."""
@@ -103,20 +106,20 @@ class HealthChecks(ContainerVerb, kw_only=True):
         return HealthResult(begun, gotime.now_ns(), code, text)
 
     async def _record(
-        self, container_id: ContainerId, result: HealthResult, probe: rules.Probe, started_ns: int
+        self, probed: Container, result: HealthResult, probe: rules.Probe, age_ns: int
     ) -> None:
         """Store a probe's result, publish a changed status, and react if unhealthy."""
-        container = self.registry.find(container_id)
+        container = self.registry.find(probed.id)
         if container is None or container.state.health is None:
             return
         before = container.state.health
-        if container.state.started_ns != started_ns or not container.state.running:
+        if container.state.started_ns != probed.state.started_ns or not container.state.running:
             return
-        health = rules.apply_result(before, result, probe, started_ns=started_ns)
+        health = rules.apply_result(before, result, probe, age_ns=age_ns)
         changed = health.status != before.status
         store = self.registry.update_anyway if changed else self.registry.update_unsaved
         try:
-            await store(container_id, partial(record.with_health, health=health))
+            await store(probed.id, partial(record.with_health, health=health))
         except NoSuchContainer:
             return
         if changed:

@@ -82,21 +82,20 @@ def _choose_duration(asked_ns: int, default_ns: int) -> int:
     return asked_ns if asked_ns >= MINIMUM_NS else default_ns
 
 
-def apply_result(health: Health, result: HealthResult, probe: Probe, *, started_ns: int) -> Health:
-    """Return the health after one more probe result."""
+def apply_result(health: Health, result: HealthResult, probe: Probe, *, age_ns: int) -> Health:
+    """Return the health after the result of a probe that began when the run was `age_ns` old."""
     log = (*health.log, result)[-KEPT_RESULTS:]
     if result.exit_code == 0:
         return Health(HEALTH_HEALTHY, 0, log)
-    in_start_period = result.started_ns - started_ns < probe.start_period_ns
-    if health.status == HEALTH_STARTING and in_start_period:
+    if health.status == HEALTH_STARTING and age_ns < probe.start_period_ns:
         return Health(HEALTH_STARTING, health.failing_streak, log)
     streak = health.failing_streak + 1
     status = HEALTH_UNHEALTHY if streak >= probe.retries else health.status
     return Health(status, streak, log)
 
 
-def pause_before_next_ns(health: Health, probe: Probe, *, started_ns: int, now_ns: int) -> int:
+def pause_before_next_ns(health: Health, probe: Probe, *, age_ns: int) -> int:
     """Return the wait before the next probe: shorter while starting in the start period."""
-    if health.status == HEALTH_STARTING and now_ns - started_ns < probe.start_period_ns:
+    if health.status == HEALTH_STARTING and age_ns < probe.start_period_ns:
         return min(probe.start_interval_ns, probe.interval_ns)
     return probe.interval_ns

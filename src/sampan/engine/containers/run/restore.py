@@ -124,8 +124,10 @@ class Restorer(ContainerVerb, kw_only=True):
                 return await self._restore_stopped(container)
             running.add(container.id)
             return None
-        if isinstance(found, ExitStatus) and found.exited_ns > container.state.finished_ns:
-            return await self._handle_end(container, found)
+        if isinstance(found, ExitStatus):
+            later_ns = found.exited_ns - container.state.finished_ns
+            if later_ns > 0 or (later_ns and container.state.pid):  # the clock may have gone back
+                return await self._handle_end(container, found)
         if container.state.pid:
             status = ExitStatus(REBOOTED, gotime.now_ns())
             return await self._handle_end(container, status, seen=False)

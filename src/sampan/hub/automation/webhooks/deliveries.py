@@ -35,6 +35,7 @@ from sampan.hub.automation.webhooks.hooks import Webhook, list_active
 from sampan.hub.automation.webhooks.payload import PUSH, TEST, Push, make_payload
 from sampan.hub.db.rows import get_record, has_rows, list_page, make_record
 from sampan.hub.db.schema import push_events, repositories
+from sampan.lib.concurrency.clock import is_ahead
 
 PENDING, DELIVERED, FAILED = "pending", "delivered", "failed"
 KEPT = 200  # ended deliveries per webhook
@@ -101,7 +102,8 @@ def collect(connection: Connection, base_url: str, now_ns: int) -> int:
         hooks = [
             each
             for each in active[event.repository_id]
-            if each.created_ns <= event.time_ns  # it wasn't there when the tag was pushed
+            # or else it wasn't there when the tag was pushed
+            if each.created_ns <= event.time_ns or is_ahead(each.created_ns, now_ns)
         ]
         if not hooks:
             continue
@@ -202,6 +204,12 @@ def find_next_due_ns(connection: Connection) -> int | None:
     )
     found: int | None = connection.execute(query).scalar_one()
     return found
+
+
+def bring_forward(connection: Connection, latest_ns: int, now_ns: int) -> None:
+    """Make the deliveries due that a wrong clock has planned for after `latest_ns`."""
+    planned = update(webhook_deliveries).where(webhook_deliveries.c.next_try_ns > latest_ns)
+    connection.execute(planned.values(next_try_ns=now_ns))
 
 
 def claim(

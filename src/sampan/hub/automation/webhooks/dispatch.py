@@ -25,6 +25,7 @@ from sampan.hub.automation.webhooks.deliveries import Claimed
 from sampan.hub.automation.webhooks.fairness import AT_ONCE, DueDelivery, RetrySchedule, choose
 from sampan.hub.automation.webhooks.payload import make_headers
 from sampan.hub.db.engine import HubDatabase
+from sampan.lib.concurrency.clock import is_ahead
 from sampan.lib.concurrency.tasks import TaskGroup
 from sampan.lib.log import fields
 from sampan.lib.structs import Collaborator
@@ -72,7 +73,10 @@ class WebhookDispatcher(Collaborator, kw_only=True):
         """Start the due deliveries in `sending`, and return whether there was anything to do."""
         collected = await self._collect()
         now = self.clock_ns()
-        if not collected and (self._next_ns is None or now < self._next_ns):
+        latest_ns = now + self.schedule.pause_ns(self.schedule.attempts, 1)
+        if self._next_ns and is_ahead(self._next_ns, latest_ns):
+            await self.database.write(deliveries.bring_forward, latest_ns, now)
+        elif not collected and (self._next_ns is None or now < self._next_ns):
             return False
         claimed = await self._claim(now)
         for each in claimed:

@@ -1,5 +1,7 @@
 import asyncio
 import os
+from functools import partial
+from unittest.mock import AsyncMock
 
 import pytest
 from msgspec.structs import replace
@@ -13,6 +15,7 @@ from sampan.runtime.monitor.control import MonitorGone
 from sampan.runtime.task_spec import LaunchFailed
 from sampan.wire.execs import ExecCreate, ExecStart
 from sampan.wire.stdcopy import Stream, frame
+from simulation import virtual
 from unit.engine.containers.samples import container
 
 BASE = ["PATH=/bin", "HOME=/root", "A=1"]
@@ -146,7 +149,10 @@ async def test_a_probe_that_takes_too_long_leaves_the_beginning_of_what_it_said(
     assert task.killed == [9]
 
 
-async def test_a_probe_whose_time_is_over_before_it_runs_is_ended_then(execs, one, task):
+async def test_a_probe_whose_time_is_over_before_it_runs_is_ended_then(
+    execs, one, task, monkeypatch
+):
+    monkeypatch.setattr(execs_module, "PROBE_START_S", 0.05)
     ended = asyncio.get_running_loop().create_future()
 
     async def kill(number):
@@ -190,13 +196,43 @@ async def test_an_exec_in_a_container_that_ends_in_this_moment_says_so(execs, on
 
 
 @pytest.mark.parametrize("later", [RunState(started_ns=1), RunState(pid=8, started_ns=2)])
-async def test_an_exec_belongs_to_the_run_for_which_it_was_created(execs, one, monkeypatch, later):
-    monkeypatch.setattr(execs_module, "KEPT_FINISHED", 1)
-    first, second = [await execs.create(one.id, ExecCreate(Cmd=["x"])) for _ in range(2)]
+async def test_an_exec_belongs_to_the_run_for_which_it_was_created(execs, one, later):
+    made = await execs.create(one.id, ExecCreate(Cmd=["x"]))
     await set_state(execs, one, later)
     with pytest.raises(NotFound, match="No such exec instance"):
-        await execs.start(second, ExecStart())
-    await set_state(execs, one, RunState(pid=9))
-    await execs.create(one.id, ExecCreate(Cmd=["x"]))
-    with pytest.raises(NotFound):
-        await execs.inspect(first)
+        await execs.start(made, ExecStart())
+
+
+async def test_the_time_of_a_probe_begins_when_its_process_runs(execs, one, task):
+    task.stream, task.killed = Said(), []
+    asyncio.get_running_loop().call_later(0.1, task.go.set)
+    with pytest.raises(ProbeTimedOut) as failure:
+        await execs.run(one, ("curl",), limit_s=0.05, keep_bytes=1)
+    assert failure.value.output == b"a"
+
+
+def test_execs_are_kept_by_time_however_many_others_run(execs, one, task, monkeypatch):
+    async def start(lasts_s):
+        task.wait = partial(asyncio.sleep, lasts_s, 3)
+        made = await execs.create(one.id, ExecCreate(Cmd=["x"]))
+        await execs.start(made, ExecStart(Detach=True))
+        await asyncio.sleep(0)
+        return made
+
+    async def live():
+        unstarted = await execs.create(one.id, ExecCreate(Cmd=["x"]))
+        long = await start(7200)
+        await asyncio.sleep(3000)
+        assert (await execs.inspect(unstarted)).ExitCode is None
+        await asyncio.sleep(4201)
+        for _ in range(300):
+            await start(0)
+        await asyncio.sleep(300)
+        assert (await execs.inspect(long)).ExitCode == 3
+        await asyncio.sleep(301)
+        assert not execs._execs
+
+    task.stream = Said()
+    monkeypatch.setattr(Execs, "_make_spec", AsyncMock())
+    task.go.set()
+    virtual.run(live())

@@ -35,27 +35,27 @@ def test_defaults_are_dockers():
 def test_unhealthy_after_as_many_failures_in_a_row_as_retries():
     probe, health = _probe(Retries=2), Health()
     for code, wanted in ((1, ("starting", 1)), (1, ("unhealthy", 2)), (0, ("healthy", 0))):
-        health = apply_result(health, _result(code), probe, started_ns=0)
+        health = apply_result(health, _result(code), probe, age_ns=0)
         assert (health.status, health.failing_streak) == wanted
 
 
 def test_failures_inside_the_start_period_do_not_count():
     probe = _probe(Retries=1, StartPeriod=10 * SECOND)
-    assert apply_result(Health(), _result(1, at_s=5), probe, started_ns=0).status == "starting"
-    assert apply_result(Health(), _result(1, at_s=11), probe, started_ns=0).status == "unhealthy"
+    assert apply_result(Health(), _result(1), probe, age_ns=5 * SECOND).status == "starting"
+    assert apply_result(Health(), _result(1), probe, age_ns=11 * SECOND).status == "unhealthy"
 
 
 def test_start_interval_applies_only_while_starting():
     probe = _probe(StartPeriod=10 * SECOND, StartInterval=SECOND)
-    assert pause_before_next_ns(Health(), probe, started_ns=0, now_ns=SECOND) == SECOND
+    assert pause_before_next_ns(Health(), probe, age_ns=SECOND) == SECOND
     healthy = Health("healthy")
-    assert pause_before_next_ns(healthy, probe, started_ns=0, now_ns=SECOND) == 30 * SECOND
+    assert pause_before_next_ns(healthy, probe, age_ns=SECOND) == 30 * SECOND
 
 
 def test_only_five_results_are_kept():
     health = Health()
     for number in range(7):
-        health = apply_result(health, _result(0, at_s=number), _probe(), started_ns=0)
+        health = apply_result(health, _result(0, at_s=number), _probe(), age_ns=0)
     assert [result.started_ns // SECOND for result in health.log] == [2, 3, 4, 5, 6]
 
 

@@ -1,0 +1,67 @@
+"""The orchestration while the time of day steps, in virtual time."""
+
+from asyncio import sleep
+from itertools import pairwise
+
+import pytest
+
+from sampan.swarm.model import ScalingStatus
+from sampan.swarm.orchestrator.scaling import CPU, Scaling, decide_replicas
+from sampan.swarm.states import NodeState, TaskState
+from simulation.virtual import NANOS, START_NS, until
+from unit.swarm.orchestrator.test_scheduled import begin
+
+MONTH_NS = 30 * 86400 * NANOS
+
+
+@pytest.mark.parametrize("step_ns", [-20 * NANOS, -MONTH_NS, MONTH_NS])
+async def test_a_crashing_task_is_restarted_at_its_pace(swarm, step_ns):
+    await swarm.keep_history(-1)
+    swarm.behave(runs_for_s=1, ends=TaskState.FAILED)
+    web = await swarm.create(1)
+    await until(lambda: len(web.tasks()) == 2)
+    await sleep(1)  # in its delay
+    swarm.clock.ahead_ns = step_ns
+    await sleep(60)
+    later = sorted(web.tasks(), key=lambda task: task.first_version)[2:]
+    assert len(later) in range(8, 11)
+    assert all(one.created_ns + 5 * NANOS <= after.created_ns for one, after in pairwise(later))
+
+
+async def test_an_update_retires_the_tasks_of_a_clock_that_was_ahead(swarm):
+    swarm.clock.ahead_ns = MONTH_NS
+    web = await swarm.start(1, replicas=2)
+    swarm.clock.ahead_ns = 0
+    await web.roll(image="web:2", UpdateConfig={"Order": "start-first"})
+    assert web.images == {"web:2": 2}
+
+
+@pytest.mark.parametrize("lasts_s", [5, 500])
+async def test_a_schedule_follows_the_corrected_clock(swarm, lasts_s):
+    web = await begin(swarm, schedule="* * * * *", lasts_s=lasts_s)
+    swarm.clock.ahead_ns = MONTH_NS
+    await sleep(85)
+    swarm.clock.ahead_ns, before = 0, web.record.job.iteration
+    assert before
+    await sleep(lasts_s + 60)
+    assert before < web.record.job.iteration <= before + 2
+    assert web.record.job.last_execution_ns <= swarm.clock.now_ns()
+
+
+async def test_tasks_of_a_node_that_was_lost_in_the_future_are_given_up_after_a_day(swarm):
+    web = await swarm.start(1)
+    swarm.clock.ahead_ns = MONTH_NS
+    await swarm.node_state(swarm.nodes[0], NodeState.DOWN)
+    await sleep(1)
+    swarm.clock.ahead_ns = 0
+    await sleep(86000)
+    assert not web.tasks(TaskState.ORPHANED)
+    await sleep(600)
+    assert not web.tasks(TaskState.RUNNING)
+
+
+def test_scaling_doubts_its_times_in_the_future():
+    scaling = Scaling(least=1, most=9, cpu=50, calm_ns=60 * NANOS)
+    ahead = ScalingStatus(changed_ns=START_NS + MONTH_NS, low_since_ns=START_NS + MONTH_NS)
+    assert decide_replicas(scaling, 2, {CPU: [100, 100]}, ahead, START_NS)[0] == 4
+    assert decide_replicas(scaling, 2, {CPU: [1, 1]}, ahead, START_NS)[1].low_since_ns == START_NS
