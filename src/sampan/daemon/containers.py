@@ -67,6 +67,7 @@ from sampan.server.routes import EngineRoute
 from sampan.wire.containers import Ulimit
 
 if TYPE_CHECKING:
+    from sampan.engine.definitions.containers import ContainerDefinitions
     from sampan.engine.replacement.replacer import Replacer
 
 
@@ -133,6 +134,12 @@ class ContainerWiring:
         await self.restorer.restore()
         if any(one.succession for one in self._core.containers.list()):
             await self.replacer.recover()
+
+    @cached_property
+    def definitions(self) -> "ContainerDefinitions":
+        from sampan.engine.definitions.containers import ContainerDefinitions
+
+        return ContainerDefinitions(**self._shared, creator=self.lifecycle.creator)
 
     def reconfigure(self, config: DaemonConfig) -> None:
         """Take over the reloaded defaults of containers."""

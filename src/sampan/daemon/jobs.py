@@ -1,10 +1,12 @@
 """The wiring of jobs, whose code is loaded at the first call, or at the start if there are any."""
 
 import asyncio
+from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING
 
 from sampan.daemon.containers import ContainerVerbs
 from sampan.daemon.core import Core
+from sampan.engine.definitions.model import JobDefinition
 from sampan.rpc.connection import Handler
 from sampan.rpc.streams import GrpcStream
 
@@ -12,8 +14,10 @@ if TYPE_CHECKING:
     from sampan.engine.jobs.service import JobService
 
 
-async def start_jobs(core: Core, verbs: ContainerVerbs) -> dict[str, Handler]:
-    """Take up the stored jobs, and return the handler of their gRPC service."""
+async def start_jobs(
+    core: Core, verbs: ContainerVerbs
+) -> tuple[dict[str, Handler], Callable[[JobDefinition], Awaitable[None]]]:
+    """Take up the stored jobs; return the handler of their gRPC service, and their import."""
     service: JobService | None = None
     lock = asyncio.Lock()
 
@@ -26,9 +30,12 @@ async def start_jobs(core: Core, verbs: ContainerVerbs) -> dict[str, Handler]:
     async def serve(stream: GrpcStream) -> None:
         await (await load()).serve(stream)
 
+    async def restore(job: JobDefinition) -> None:
+        await (await load()).restore(job.Name, job.Spec, paused=job.Paused)
+
     if await core.workers.run(core.storage.documents("jobs").identifiers, "job/"):
         await load()
-    return {"/org.mobyproject.extension.jobs.api.v0.Jobs/": serve}
+    return {"/org.mobyproject.extension.jobs.api.v0.Jobs/": serve}, restore
 
 
 async def _load(core: Core, verbs: ContainerVerbs) -> "JobService":

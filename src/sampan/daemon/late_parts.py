@@ -26,7 +26,9 @@ from sampan.engine.containers.io.archive import Archives
 from sampan.engine.containers.io.changes import Changes, ImageFromContainer
 from sampan.engine.containers.io.rootview import RootViews
 from sampan.engine.containers.run.pause import Pauser
+from sampan.engine.definitions.service import DefinitionService
 from sampan.engine.disk_usage import DiskUsages
+from sampan.engine.jobs.store import JobStore
 from sampan.engine.networks import LocalNetworks
 from sampan.engine.prune_preview import PrunePreview
 from sampan.engine.replacement.history import KIND as HISTORY
@@ -37,6 +39,7 @@ from sampan.registry.client import Registries
 from sampan.registry.login import RegistryLogins
 from sampan.server.routers.backups import make_backup_routes
 from sampan.server.routers.container_files import ContainerFilesRouter
+from sampan.server.routers.definitions import make_definition_routes
 from sampan.server.routers.disk_usage import DiskUsageRouter
 from sampan.server.routers.login import make_login_routes
 from sampan.server.routers.networks import make_network_routes
@@ -72,7 +75,8 @@ async def make_late_parts(
     await core.workers.run(core.storage.snapshots.check)  # nobody adds a layer before
     registries = Registries(make_registry_settings(core.config, dict(os.environ)))
     images = ImageWiring(core, registries)
-    jobs = await start_jobs(core, containers.lifecycle)
+    await containers.definitions.correct_labels()
+    jobs, create_job = await start_jobs(core, containers.lifecycle)
     builds = await make_builds(core, parts, images, registries, jobs)
     updates = UpdateWiring(core, containers, images, registries)
     await updates.start()
@@ -86,6 +90,14 @@ async def make_late_parts(
     advise_on_firewall(core)
     networks = LocalNetworks(
         service=parts.network, containers=core.containers, events=core.events, trash=core.trash
+    )
+    definitions = DefinitionService(
+        containers=containers.definitions,
+        volumes=parts.volumes,
+        networks=networks,
+        jobs=JobStore(core.storage.documents("jobs")),
+        create_job=create_job,
+        logins=core.config.config_file.with_name("config.json"),
     )
     network_routes = make_network_routes(swarm.networks(networks), containers.connections)
     swarm_routes = [*make_swarm_routes(swarm), *make_service_routes(swarm)]
@@ -104,6 +116,7 @@ async def make_late_parts(
         *refresh_before(swarm.take_and_refresh, swarm_routes),
         *ReplacementRouter(replacer=containers.replacer, histories=histories).routes(),
         *updates.make_routes(),
+        *make_definition_routes(definitions),
         *make_refusals(),
     ]
     return LateEngineParts(images, registries, backups, updates, routes)

@@ -41,7 +41,7 @@ def inject(api: EngineApi, project: Project, service: ComposeService, container:
 
 
 def pack_file(target: str, content: bytes, reference: FileReference) -> bytes:
-    """Return a tar archive with one file and the directories that lead to it."""
+    """Return a tar archive with one file; entries for its folders would reset their modes."""
     import io
     import tarfile  # half as slow to load as the rest of the program, and rarely needed
 
@@ -52,11 +52,6 @@ def pack_file(target: str, content: bytes, reference: FileReference) -> bytes:
     info.uid, info.gid = _parse_id(reference.uid), _parse_id(reference.gid)
     buffer = io.BytesIO()
     with tarfile.open(fileobj=buffer, mode="w") as out:
-        parts = target.strip("/").split("/")[:-1]
-        for depth in range(1, len(parts) + 1):
-            folder = tarfile.TarInfo("/".join(parts[:depth]))
-            folder.type, folder.mode, folder.mtime = tarfile.DIRTYPE, 0o755, info.mtime
-            out.addfile(folder)
         out.addfile(info, io.BytesIO(content))
     return buffer.getvalue()
 

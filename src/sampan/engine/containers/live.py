@@ -11,6 +11,7 @@ from typing import Any, TypeVar
 
 from msgspec import Struct
 
+from sampan.engine.containers.run.freeze import Freezes
 from sampan.engine.containers.run.starts import Starts
 from sampan.errors import Conflict
 from sampan.lib.ids import ContainerId
@@ -42,6 +43,7 @@ class LiveContainers:
     def __init__(self) -> None:
         self.starts = Starts()
         self.tasks: dict[ContainerId, ContainerTask] = {}
+        self.freezes = Freezes(self.starts, self.tasks)
         self._exits: _Waiters = {}
         self._removals: _Waiters = {}
 

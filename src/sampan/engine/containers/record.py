@@ -73,6 +73,7 @@ class RunState(Struct, frozen=True):
     dead: bool = False
     manually_stopped: bool = False
     health: Health | None = None
+    frozen: bool = False  # for a copy of its files, which no client sees (run/freeze.py)
 
     @property
     def running(self) -> bool:
@@ -355,6 +356,10 @@ def mark_start_requested(container: Container) -> Container:
 
 def set_paused(container: Container, *, value: bool) -> Container:
     return replace(container, state=replace(container.state, paused=value))
+
+
+def set_frozen(container: Container, *, value: bool) -> Container:
+    return replace(container, state=replace(container.state, frozen=value))
 
 
 def mark_removing(container: Container) -> Container:

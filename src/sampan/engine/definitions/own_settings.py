@@ -16,7 +16,7 @@ from sampan.wire.containers import ContainerConfig, HealthConfig
 Settings = TypeVar("Settings", bound=ContainerConfig)
 Value = TypeVar("Value")
 
-_SHORT_ID = re.compile("[0-9a-f]{12}")
+SHORT_ID = re.compile("[0-9a-f]{12}")
 
 
 def read_own_settings(request: ContainerConfig, image: ImageRunConfig) -> ContainerConfig:
@@ -28,7 +28,7 @@ def read_own_settings(request: ContainerConfig, image: ImageRunConfig) -> Contai
         **{key: getattr(request, key) for key in ContainerConfig.__struct_fields__}
     )
     has_path = any(one.startswith("PATH=") and one in (own.Env or ()) for one in image.Env or ())
-    return subtract_image(own, image) if has_path or _SHORT_ID.fullmatch(own.Hostname) else own
+    return subtract_image(own, image) if has_path or SHORT_ID.fullmatch(own.Hostname) else own
 
 
 def subtract_image(merged: Settings, image: ImageRunConfig) -> Settings:

@@ -176,7 +176,14 @@ class JobService:
             return await self.inspect_run(jobs.RunChoice(run.job_id, run.id))
         return RunReply(self._describe_run(runner.run))
 
-    async def _ensure(self, name: str, spec: JobSpec) -> tuple[JobRunner, bool]:
+    async def restore(self, name: str, spec: JobSpec, *, paused: bool) -> None:
+        """Create a job from its definition, unless the name is taken."""
+        if self._find(name) is None:
+            await self._ensure(name, spec, paused=paused)
+
+    async def _ensure(
+        self, name: str, spec: JobSpec, *, paused: bool = False
+    ) -> tuple[JobRunner, bool]:
         """Return the job of this name and spec, and whether it is new. Raises AlreadyExists."""
         means, name, digest = self._means, check_name(name), hash_spec(spec)
         async with self._creating:
@@ -191,7 +198,7 @@ class JobService:
                 random_id(), name, spec, digest, created_at_nano=now_ns, updated_at_nano=now_ns
             )
             runner = JobRunner(means, JobRecord(job))
-            job.next_fire_at_nano = runner.find_due(now_ns)
+            job.paused, job.next_fire_at_nano = paused, 0 if paused else runner.find_due(now_ns)
             await means.workers.run(means.store.save, runner.record)
             self._adopt(runner)
             return runner, True

@@ -66,6 +66,7 @@ class PlannedContainer(Struct, frozen=True):
     container: Container
     mounts: Sequence[MountPlan]
     warnings: Sequence[str]
+    fill: Callable[[Path], None] | None = None  # writes into its root before the commit; blocks
 
 
 # By name and platform: what was found for one request serves for those that come with it.
@@ -146,7 +147,7 @@ class Creator(ContainerVerb, kw_only=True):
                 name = one.container.name or random_name(self.registry.is_taken)
                 held.enter_context(self.registry.reserved(name, one.container.id))
                 containers.append(replace(one.container, name=name))
-            await self._make(containers, [one.mounts for one in planned], held)
+            await self._make(containers, planned, held)
         for container in containers:
             self.publish(container, "create")
         return [CreatedContainer(one.container.id, one.warnings) for one in planned]
@@ -273,14 +274,14 @@ class Creator(ContainerVerb, kw_only=True):
     async def _make(
         self,
         containers: Sequence[Container],
-        mounts: Sequence[Sequence[MountPlan]],
+        planned: Sequence[PlannedContainer],
         held: ExitStack,
     ) -> None:
         """Make volumes, homes and snapshots, then commit the records; undo all on failure."""
         async with AsyncExitStack() as undo:
             whole = []
-            for container, plans in zip(containers, mounts, strict=True):
-                plans = await self._hold_images(container.id, plans, held)
+            for container, one in zip(containers, planned, strict=True):
+                plans = await self._hold_images(container.id, one.mounts, held)
                 for plan in plans:
                     if plan.point.type == "volume" and plan.point.name:
                         held.enter_context(self.volumes.held(plan.point.name))
@@ -289,10 +290,13 @@ class Creator(ContainerVerb, kw_only=True):
             undo.push_async_callback(
                 run_shielded, partial(self._discard, whole), what="undo a creation"
             )
-            for container in await self.workers.run(self._prepare, whole):
-                async with self.rootfs.mounted(container.id) as root:
+            lacking = await self.workers.run(self._prepare, whole)
+            fills = [(one.container.id, one.fill) for one in planned if one.fill]
+            fills[:0] = [(one.id, partial(self._fill, one)) for one in lacking]
+            for identifier, fill in fills:
+                async with self.rootfs.mounted(identifier) as root:
                     try:
-                        await self.workers.run(self._fill, container, root)
+                        await self.workers.run(fill, root)
                     except OSError as error:
                         raise SystemFailed(error) from error
             await self.registry.add(*whole)

@@ -15,9 +15,11 @@ from sampan.engine.containers.io.rootview import RootViews
 from sampan.engine.containers.record import Container
 from sampan.engine.containers.spec.user_namespace import NO_REMAPPING, Remapping
 from sampan.engine.containers.verb import ContainerVerb
+from sampan.engine.definitions import injected
 from sampan.errors import Denied, InvalidArgument, NotFound, SampanError
 from sampan.lib.concurrency.thread_streams import ThreadOutlet, stream_from_thread, stream_to_thread
 from sampan.lib.go import gotime
+from sampan.lib.labels import COMPOSE
 from sampan.linux.beneath import open_beneath, resolve_beneath
 from sampan.runtime.spec.users import resolve_user
 from sampan.store.trees.apply import plain_extract
@@ -113,8 +115,11 @@ class Archives(ContainerVerb, kw_only=True):
             if as_user and container.config.User:
                 user = await self.workers.run(resolve_user, root, container.config.User)
                 owner = user.uid, user.gid
+            copy = bytearray()
+            is_composed = f"{COMPOSE}service" in container.given_labels
+            is_injection = is_composed and path == "/" and not container.state.pid
             await stream_to_thread(
-                stream,
+                _copy_small(stream, copy) if is_injection else stream,
                 lambda source: plain_extract(
                     source,
                     root,
@@ -126,7 +131,19 @@ class Archives(ContainerVerb, kw_only=True):
                     write_back=not container.state.pid,  # the unmount waits for the disk
                 ),
             )
+        if 0 < len(copy) <= injected.MOST_BYTES:  # Docker Compose copies again before each start
+            files = await self.workers.run(injected.unpack_files, bytes(copy), owner)
+            home, is_new = self.paths.home(container.id), not container.state.started_ns
+            await self.workers.run(injected.keep_files, home, files, may_add=is_new)
         self.publish(container, "extract-to-dir")
+
+
+async def _copy_small(stream: AsyncIterator[bytes], copy: bytearray) -> AsyncIterator[bytes]:
+    """Pass the stream on, and add it to `copy` until that is too large for a config or secret."""
+    async for chunk in stream:
+        if len(copy) <= injected.MOST_BYTES:
+            copy += chunk
+        yield chunk
 
 
 def _name_in_archive(path: str) -> str:

@@ -14,7 +14,7 @@ from sampan.engine.containers.record import Container
 from sampan.engine.containers.run.rootfs import RootFilesystems
 from sampan.engine.containers.spec.user_namespace import NO_REMAPPING, Remapping
 from sampan.engine.containers.verb import ContainerVerb
-from sampan.errors import Conflict, SampanError, Unavailable
+from sampan.errors import Conflict, SampanError, Unsupported
 from sampan.lib.concurrency.thread_streams import ThreadOutlet, stream_from_thread
 from sampan.oci.digest import Digest
 from sampan.runtime.placeholders import find_placeholders
@@ -102,11 +102,10 @@ class Changes(ContainerVerb, kw_only=True):
                 f"You cannot commit container {container.id} which is {container.state.status}"
             )
         async with AsyncExitStack() as stack:
-            task = self.live.tasks.get(container.id)
-            if request.pause and task is not None and not container.state.paused:
-                with suppress(Conflict, Unavailable):  # it ends just now: nothing writes any more
-                    await task.pause(held=True)
-                    stack.push_async_callback(task.resume)
+            if request.pause and container.state.pid:
+                with suppress(Unsupported):  # this engine has no control groups
+                    hold = self.live.freezes.hold(self.registry, lambda one: one.id == container.id)
+                    await stack.enter_async_context(hold)
             try:
                 image_id = await self.images.commit(container, request)
             except SampanError:

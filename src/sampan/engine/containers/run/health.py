@@ -82,10 +82,13 @@ class HealthChecks(ContainerVerb, kw_only=True):
             container = self.registry.find(container_id)
             if container is None or container.state.started_ns != started_ns:
                 return
-            if container.state.status == "running":
-                age_ns = time.monotonic_ns() - began_ns
+            freezes = self.live.freezes
+            if container.state.status == "running" and not freezes.is_held(container):
+                age_ns, count = time.monotonic_ns() - began_ns, freezes.count
                 result = await self._probe(container, probe)
-                await self._record(container, result, probe, age_ns)
+                was_frozen = freezes.count != count or freezes.is_held(container)
+                if not (was_frozen and result.exit_code):
+                    await self._record(container, result, probe, age_ns)
 
     async def _probe(self, container: Container, probe: rules.Probe) -> HealthResult:
         """Run the health check once in the container; a timeout or error gives code -1."""

@@ -4,12 +4,16 @@ The record says "paused" before the processes stand and until they run again: a 
 crash caught in between is frozen again at the next start, and can be unpaused.
 """
 
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
 from functools import partial
 
 from sampan.engine.containers import record
 from sampan.engine.containers.live import NotRunning
+from sampan.engine.containers.record import Container
 from sampan.engine.containers.verb import ContainerVerb
 from sampan.errors import Conflict
+from sampan.lib.ids import ContainerId
 from sampan.linux.privileges import Privileged, read_privileges
 from sampan.runtime.monitor.control import MonitorGone
 
@@ -21,8 +25,7 @@ class Pauser(ContainerVerb):
         Raises NoSuchContainer and Conflict (not running, restarting, paused already).
         """
         settled = await self.live.starts.wait_settled(self.registry, text)
-        async with self.registry.lock_in_time(settled.id):
-            container = self.registry.get(settled.id)
+        async with self._lock_unheld(settled.id) as container:
             if not container.state.running:
                 raise NotRunning(container.id)
             if container.state.restarting:
@@ -45,10 +48,21 @@ class Pauser(ContainerVerb):
 
     async def unpause(self, text: str) -> None:
         """Raises NoSuchContainer and Conflict when it isn't paused."""
-        async with self.registry.lock_in_time(self.registry.get(text).id):
-            container = self.registry.get(text)
+        async with self._lock_unheld(self.registry.get(text).id) as container:
             if not container.state.paused:
                 raise Conflict(f"container {container.id} is not paused")
             await self.live.task(container.id).resume()
             await self.registry.update(container.id, partial(record.set_paused, value=False))
         self.publish(container, "unpause")
+        if health := container.state.health:  # as with dockerd: Traefik ignores `unpause`
+            self.publish(container, f"health_status: {health.status}")
+
+    @asynccontextmanager
+    async def _lock_unheld(self, identifier: ContainerId) -> AsyncIterator[Container]:
+        """Lock a container once no copy of its files holds it, and yield its record."""
+        while True:
+            await self.live.freezes.wait(self.registry.get(identifier))
+            async with self.registry.lock_in_time(identifier):
+                if not self.live.freezes.is_held(container := self.registry.get(identifier)):
+                    yield container
+                    return

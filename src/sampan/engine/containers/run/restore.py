@@ -151,6 +151,10 @@ class Restorer(ContainerVerb, kw_only=True):
         if container.state.paused:
             with suppress(SampanError):
                 await task.pause()  # see pause.py: it may have been caught in between
+        elif container.state.frozen:
+            with suppress(SampanError):  # its monitor has usually done so
+                await task.resume()
+            await self.registry.update_anyway(container.id, partial(record.set_frozen, value=False))
         log.info(fields("container.adopted", id=container.id, pid=task.pid))
         self.starter.follow(container, task)
         with suppress(SampanError):

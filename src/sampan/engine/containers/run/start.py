@@ -69,6 +69,8 @@ class ContainerStarter(ContainerVerb, kw_only=True):
         Raises NotModified if it runs, Conflict (paused, being removed) and CommandFailed.
         """
         identifier = self.registry.get(text).id
+        if not self.registry.get(identifier).state.pid:
+            await self.live.freezes.wait(self.registry.get(identifier))
         with self.live.starts.underway(identifier):  # from now on, and `_start` to its own end
             self.restarts.call_off(identifier)
             await self.background.finish(self._start(identifier), what="start")
@@ -106,6 +108,8 @@ class ContainerStarter(ContainerVerb, kw_only=True):
 
         Do nothing if a user stopped or started it meanwhile: then it isn't restarting any more.
         """
+        if container := self.registry.find(identifier):
+            await self.live.freezes.wait(container)
         with self.live.starts.underway(identifier):
             async with self.registry.lock(identifier):
                 container = self.registry.find(identifier)

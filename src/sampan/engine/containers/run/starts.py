@@ -44,14 +44,14 @@ class Starts:
     def underway(self, identifier: ContainerId) -> Iterator[None]:
         """Mark a container as being started for the block. May be nested."""
         self._underway[identifier] += 1
-        self._wake_waiters()
+        self.wake_waiters()
         try:
             yield
         finally:
             self._underway[identifier] -= 1
             if not self._underway[identifier]:
                 del self._underway[identifier]
-            self._wake_waiters()
+            self.wake_waiters()
 
     async def settle(self, identifier: ContainerId) -> None:
         """Wait until the container isn't being started. Raises StillStarting."""
@@ -81,6 +81,6 @@ class Starts:
                             await self._news.wait()
         return condition()
 
-    def _wake_waiters(self) -> None:
+    def wake_waiters(self) -> None:
         self._news.set()
         self._news = asyncio.Event()

@@ -159,6 +159,9 @@ class Stopper(ContainerVerb, kw_only=True):
             return
         ended = self.live.wait_for_exit(identifier)
         try:
+            await self.live.freezes.admit_stop(
+                container, ended, is_kill=timeout_s is None and number == signal.SIGKILL
+            )
             await self._send(container, number)
             if container.state.paused:
                 await self._thaw(container)

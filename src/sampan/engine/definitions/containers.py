@@ -1,0 +1,203 @@
+"""Export a container's definition, and make a container from one: the only way to make it again."""
+
+import io
+from contextlib import suppress
+from functools import partial
+from pathlib import Path
+
+from msgspec.structs import asdict, replace
+
+from sampan.engine.containers.create.create import Creator, PlannedContainer
+from sampan.engine.containers.create.mounts import MountPlan
+from sampan.engine.containers.record import AFTER, BESIDE, Container, MountPoint
+from sampan.engine.containers.verb import ContainerVerb
+from sampan.engine.definitions import injected
+from sampan.engine.definitions.inspected import name_references, split_hostname
+from sampan.engine.definitions.model import ContainerDefinition, InjectedFile, ResolvedMount
+from sampan.engine.definitions.own_settings import SHORT_ID, read_own_settings, subtract_image
+from sampan.errors import NotFound
+from sampan.lib.ids import short
+from sampan.lib.labels import COMPOSE, TASK_LABEL, UPDATE, read_labels
+from sampan.oci.image_config import ImageRunConfig
+from sampan.store.trees.apply import plain_extract
+from sampan.wire.containers import ContainerConfig, CreateRequest, HostSettings, NetworkingRequest
+
+_JOB_RUN = "com.docker.job.run-id"
+
+
+class ContainerDefinitions(ContainerVerb, kw_only=True):
+    creator: Creator
+
+    def list_lasting(self) -> list[Container]:
+        """Return one container for each name, without tasks, runs of jobs and those with `--rm`."""
+        return [
+            one
+            for one in self.registry.list()
+            if not (one.succession or one.auto_remove or one.state.removing)
+            and one.given_labels.keys().isdisjoint({TASK_LABEL, _JOB_RUN})
+        ]
+
+    async def export(self, container: Container) -> ContainerDefinition:
+        """Return the container's definition; it counts as running if an update has stopped it."""
+        is_updated = any(
+            one.succession.other == container.id and one.succession.role in {BESIDE, AFTER}
+            for one in self.registry.list()
+            if one.succession
+        )
+        own, files = await self.workers.run(self._read_stored, container)
+        endpoints = {
+            name: replace(one.asked, NetworkID="") for name, one in container.networks.items()
+        }
+        request = CreateRequest(
+            **asdict(own),
+            HostConfig=self._export_host(container),
+            NetworkingConfig=NetworkingRequest(EndpointsConfig=endpoints),
+        )
+        hostname = container.config.Hostname
+        return ContainerDefinition(
+            Id=container.id,
+            Name=self._name(container.id),
+            ImageId=container.image_id,
+            Hostname=hostname if not own.Hostname and SHORT_ID.fullmatch(hostname) else "",
+            Request=request,
+            Mounts=list(map(describe_mount, container.mounts)),
+            Files=files,
+            Running=container.state.running or is_updated,
+            Paused=container.state.paused,
+            StartedNs=container.state.started_ns,
+        )
+
+    def _name(self, text: str) -> str:
+        """Return the name by which users know a container; `text` if there is none."""
+        one = self.registry.find(text)
+        return text if one is None else one.succession.name if one.succession else one.name
+
+    def _export_host(self, container: Container) -> HostSettings:
+        """Return today's host settings, with names for ids and without this engine's defaults."""
+        host, defaults = name_references(container.host, self._name), self.creator.defaults
+        mode, share = host.NetworkMode, container.share
+        if share and share.owner_names and not self.registry.find(mode.partition(":")[2]):
+            mode = f"container:{share.owner_names[0]}"
+        by_id = (
+            name for name, one in container.networks.items() if one.network_id.startswith(mode)
+        )
+        links = [f"{self._name(one.container_id)}:{one.alias}" for one in container.links]
+        masked, readonly = list(defaults.masked_paths), list(defaults.readonly_paths)
+        return replace(
+            host,
+            NetworkMode=mode if mode in container.networks else next(by_id, mode),
+            Links=links or (None if mode == "bridge" else host.Links),
+            Runtime="" if host.Runtime == defaults.runtime else host.Runtime,
+            CgroupParent="" if host.CgroupParent == defaults.cgroup_parent else host.CgroupParent,
+            MaskedPaths=None if host.MaskedPaths == masked else host.MaskedPaths,
+            ReadonlyPaths=None if host.ReadonlyPaths == readonly else host.ReadonlyPaths,
+        )
+
+    def _read_stored(self, container: Container) -> tuple[ContainerConfig, list[InjectedFile]]:
+        """Return the creator's settings and the injected files. Blocks."""
+        files = injected.read_files(self.paths.home(container.id))
+        own = container.own_config or self._recover_settings(container)
+        if not container.own_config and f"{COMPOSE}service" in container.given_labels:
+            with suppress(NotFound, FileNotFoundError):  # it is just being removed
+                upper = self.creator.rootfs.snapshots.upper(container.id)
+                found = injected.detect_files(
+                    upper, container.created_ns, container.state.started_ns
+                )
+                files = list({one.Path: one for one in (*found, *files)}.values())
+        return replace(own, Image=container.image_name, Labels=dict(container.given_labels)), files
+
+    def _recover_settings(self, container: Container) -> ContainerConfig:
+        """Return the creator's settings of a container that an earlier version stored. Blocks."""
+        image, config = ImageRunConfig(), container.config
+        with suppress(NotFound):  # it was removed by force
+            image = self.creator.images.get(container.image_id).spec.config
+        if container.request:
+            return read_own_settings(container.request, image)
+        own = subtract_image(replace(config, Labels=dict(container.given_labels)), image)
+        is_copy = SHORT_ID.fullmatch(config.Hostname) and config.Hostname != short(container.id)
+        if container.asked_labels is not None and not is_copy:
+            own = replace(own, Labels=dict(container.given_labels))
+        return split_hostname(own, container.id, container.host)[0]
+
+    async def correct_labels(self) -> None:
+        """Take from earlier versions' records the labels that came from images. Call at start."""
+        for one in self.registry.list():
+            if one.own_config is None:
+                labels = (await self.workers.run(self._recover_settings, one)).Labels or {}
+                request = one.request if UPDATE in read_labels(labels) else None
+                asked = tuple(key for key in labels if key in one.labels)
+                with suppress(NotFound):
+                    change = partial(replace, asked_labels=asked, request=request)
+                    await self.registry.update_unsaved(one.id, change)
+
+    async def create(self, definition: ContainerDefinition) -> Container:
+        """Create the container with its files, wholly or not at all; don't start it."""
+        [made] = await self.creator.make_all([await plan_again(self.creator, definition)])
+        return self.registry.get(made.id)
+
+
+def describe_mount(point: MountPoint) -> ResolvedMount:
+    return ResolvedMount(
+        Type=point.type,
+        Source=point.asked_source or point.source,
+        Name=point.name,
+        Destination=point.destination,
+        RW=point.rw,
+        Subpath=point.subpath,
+        ImageId=point.image_id,
+    )
+
+
+async def plan_again(
+    creator: Creator, definition: ContainerDefinition, platform: str | None = None
+) -> PlannedContainer:
+    """Plan the container of a definition, for `Creator.make_all`. Raises as `Creator.plan` does.
+
+    If a container whose volumes it shares is gone, it gets the mounts that it had from that one.
+    """
+    request, name = definition.Request, definition.Name
+    asked = request.HostConfig.VolumesFrom or []
+    sources = [
+        one
+        for one in asked
+        if not definition.Mounts or creator.registry.find(one.partition(":")[0])
+    ]
+    host = replace(request.HostConfig, VolumesFrom=sources or None)
+    pinned = replace(request, Image=definition.ImageId or request.Image, HostConfig=host)
+    planned = await creator.plan(pinned, name=name, platform=platform)
+    former = {one.Destination: one for one in definition.Mounts if one.Type in {"volume", "bind"}}
+    mounts = []
+    for plan in planned.mounts:
+        old, point = former.pop(plan.point.destination, None), plan.point
+        is_anonymous = point.type == "volume" and not point.name
+        mounts.append(
+            replace(plan, point=replace(point, name=old.Name)) if old and is_anonymous else plan
+        )
+    for one in former.values() if sources != asked else ():
+        point = MountPoint(one.Type, one.Destination, one.Source, one.Name, rw=one.RW)
+        mounts.append(MountPlan(replace(point, subpath=one.Subpath)))
+    new = planned.container
+    hostname = new.config.Hostname
+    if hostname == short(new.id):
+        hostname = definition.Hostname or hostname
+    new = replace(
+        new,
+        config=replace(new.config, Image=request.Image, Hostname=hostname),
+        host=replace(new.host, VolumesFrom=request.HostConfig.VolumesFrom),
+        mounts=tuple(plan.point for plan in mounts),
+    )
+    inject = partial(_inject, definition.Files, new, creator.paths.home(new.id))
+    return replace(planned, container=new, mounts=mounts, fill=inject if definition.Files else None)
+
+
+def _inject(files: list[InjectedFile], container: Container, home: Path, root: Path) -> None:
+    """Write the files into a new root; those that lie in volumes are there already. Blocks."""
+    injected.keep_files(home, files)
+    for one in files:
+        if not any(Path(one.Path).is_relative_to(point.destination) for point in container.mounts):
+            plain_extract(
+                io.BytesIO(injected.pack_file(one)),
+                root,
+                keep_directories=True,
+                refuse_climbing=True,
+            )

@@ -1,0 +1,94 @@
+"""The configs and secrets that Compose copies into a container before it starts. All of it blocks.
+
+Both Compose programs put them as small archives at `/`. The engine keeps them in the container's
+home as they came, since the container may change its own copies.
+"""
+
+import io
+import os
+import posixpath
+import stat
+import tarfile
+import time
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from pathlib import Path
+
+import msgspec
+
+from sampan.engine.definitions.model import InjectedFile
+from sampan.lib.atomicfile import write_atomic
+from sampan.lib.go.gotime import NANOS
+from sampan.linux.beneath import open_beneath
+
+MOST_BYTES = 16 << 20  # a larger archive is somebody's `cp`
+_FILE = "injected.json"
+_NEAR_NS = 300 * NANOS
+
+
+def read_files(home: Path) -> list[InjectedFile]:
+    try:
+        return msgspec.json.decode((home / _FILE).read_bytes(), type=list[InjectedFile])
+    except FileNotFoundError:
+        return []
+
+
+def keep_files(home: Path, files: Sequence[InjectedFile], *, may_add: bool = True) -> None:
+    """Note files in the place of earlier ones; without `may_add`, only at the paths of those."""
+    kept = {one.Path: one for one in read_files(home)}
+    if changed := {one.Path: one for one in files if may_add or one.Path in kept}:
+        write_atomic(home / _FILE, msgspec.json.encode(list((kept | changed).values())))
+
+
+def unpack_files(archive: bytes, owner: tuple[int, int] | None) -> list[InjectedFile]:
+    """Return the file of an archive in Compose's form, and nothing for other archives."""
+    with suppress(tarfile.ReadError), tarfile.open(fileobj=io.BytesIO(archive), mode="r:") as tar:
+        members = [one for one in tar if not one.isdir()]
+        if len(members) == 1 and members[0].type == tarfile.REGTYPE:
+            [one] = members
+            uid, gid = owner or (one.uid, one.gid)
+            path = posixpath.normpath(f"/{one.name.lstrip('/')}")
+            content = archive[one.offset_data : one.offset_data + one.size]
+            return [InjectedFile(Path=path, Content=content, Mode=one.mode, Uid=uid, Gid=gid)]
+    return []
+
+
+def pack_file(file: InjectedFile) -> bytes:
+    info = tarfile.TarInfo(file.Path.lstrip("/"))
+    info.size, info.mtime = len(file.Content), int(time.time())
+    info.mode, info.uid, info.gid = file.Mode, file.Uid, file.Gid
+    with tarfile.open(fileobj=(buffer := io.BytesIO()), mode="w") as tar:
+        tar.addfile(info, io.BytesIO(file.Content))
+    return buffer.getvalue()
+
+
+def detect_files(upper: Path, created_ns: int, started_ns: int) -> Iterator[InjectedFile]:
+    """Find the injected files in the writable layer of a container for which none were noted.
+
+    They are known by their time: a whole second, as in any archive, but the very moment of their
+    copy, which came before a start. The container's own files have fractions, or are older.
+    """
+    if not upper.stat().st_ctime_ns % NANOS:  # this file system has no fractions
+        return
+    for folder, _, names, descriptor in os.fwalk(upper):
+        for name in names:
+            with suppress(FileNotFoundError):
+                facts = os.lstat(name, dir_fd=descriptor)
+                dated_ns, path = facts.st_mtime_ns, Path(folder, name).relative_to(upper)
+                moments = (created_ns, started_ns, facts.st_ctime_ns)
+                if (
+                    stat.S_ISREG(facts.st_mode)
+                    and facts.st_size <= MOST_BYTES
+                    and not dated_ns % NANOS
+                    and dated_ns <= (started_ns or dated_ns) + NANOS
+                    and any(abs(one - dated_ns) < _NEAR_NS for one in moments)
+                ):
+                    yield _read_file(upper, str(path))
+
+
+def _read_file(upper: Path, path: str) -> InjectedFile:
+    with os.fdopen(open_beneath(upper, path, os.O_RDONLY | os.O_NONBLOCK), "rb") as file:
+        facts = os.fstat(file.fileno())
+        content = file.read(MOST_BYTES) if stat.S_ISREG(facts.st_mode) else b""
+    mode, uid, gid = stat.S_IMODE(facts.st_mode), facts.st_uid, facts.st_gid
+    return InjectedFile(Path=f"/{path}", Content=content, Mode=mode, Uid=uid, Gid=gid)

@@ -1,0 +1,145 @@
+"""Make definitions from `inspect` answers: Docker's, or those in backups of earlier versions. Pure.
+
+Ids and addresses that the other engine assigned are left out.
+"""
+
+from collections.abc import Callable, Mapping
+
+from msgspec.structs import asdict, replace
+
+from sampan.engine.definitions.model import ContainerDefinition, ResolvedMount
+from sampan.engine.definitions.own_settings import subtract_image
+from sampan.lib.go import gotime
+from sampan.lib.ids import short
+from sampan.oci.image_config import ImageRunConfig
+from sampan.wire.codec import Wire
+from sampan.wire.containers import (
+    ContainerConfig,
+    CreateRequest,
+    EndpointSettings,
+    HostSettings,
+    NetworkingRequest,
+)
+from sampan.wire.networks import NetworkCreate, NetworkView
+from sampan.wire.volumes import VolumeCreate, VolumeView
+
+
+class _State(Wire, frozen=True, kw_only=True):
+    Running: bool = False
+    Paused: bool = False
+    StartedAt: str = ""
+
+
+class _Networking(Wire, frozen=True, kw_only=True):
+    Networks: dict[str, EndpointSettings] = {}
+
+
+class InspectedContainer(Wire, frozen=True, kw_only=True):
+    """The members of a container's `inspect` that define it; `codec.convert` reads them."""
+
+    Id: str
+    Name: str
+    Image: str = ""
+    Config: ContainerConfig = ContainerConfig()
+    HostConfig: HostSettings = HostSettings()
+    Mounts: list[ResolvedMount] = []
+    NetworkSettings: _Networking = _Networking()
+    State: _State = _State()
+
+
+def define_container(
+    found: InspectedContainer,
+    image: ImageRunConfig,
+    names: Mapping[str, str],
+    default_runtime: str = "",
+) -> ContainerDefinition:
+    """Return a container's definition; `names` has the names of containers and networks by id."""
+    host = name_references(found.HostConfig, lambda text: names.get(text, text))
+    links = [text.removeprefix("/").partition(":") for text in host.Links or ()]
+    host = replace(
+        host,
+        NetworkMode=names.get(host.NetworkMode, host.NetworkMode),
+        Links=[f"{name}:{alias.rpartition('/')[2]}" for name, _, alias in links] or None,
+        Runtime="" if host.Runtime == default_runtime else host.Runtime,
+        MaskedPaths=None if host.MaskedPaths else host.MaskedPaths,  # today's default hides more
+        ReadonlyPaths=None if host.ReadonlyPaths else host.ReadonlyPaths,
+    )
+    own, hostname = split_hostname(subtract_image(found.Config, image), found.Id, host)
+    if host.NetworkMode.startswith("container:"):  # they are the other container's
+        own, host = replace(own, Domainname="", ExposedPorts=None), replace(host, PortBindings=None)
+    endpoints = {
+        names.get(network, network): EndpointSettings(
+            IPAMConfig=one.IPAMConfig,
+            Links=one.Links,
+            Aliases=[alias for alias in one.Aliases or () if alias != short(found.Id)] or None,
+            DriverOpts=one.DriverOpts,
+            GwPriority=one.GwPriority,
+        )
+        for network, one in found.NetworkSettings.Networks.items()
+    }
+    networking = NetworkingRequest(EndpointsConfig=endpoints)
+    return ContainerDefinition(
+        Id=found.Id,
+        Name=found.Name.removeprefix("/"),
+        ImageId=found.Image,
+        Hostname=hostname,
+        Request=CreateRequest(**asdict(own), HostConfig=host, NetworkingConfig=networking),
+        Mounts=found.Mounts,
+        Running=found.State.Running,
+        Paused=found.State.Paused,
+        StartedNs=max(0, gotime.parse_ns(found.State.StartedAt)) if found.State.StartedAt else 0,
+    )
+
+
+def split_hostname(
+    config: ContainerConfig, identifier: str, host: HostSettings
+) -> tuple[ContainerConfig, str]:
+    """Return the settings without a host name that nobody gave, and that name if it is to stay."""
+    if host.NetworkMode.startswith("container:") or host.UTSMode == "host":
+        return replace(config, Hostname=""), ""
+    if config.Hostname == short(identifier):
+        return replace(config, Hostname=""), config.Hostname
+    return config, ""
+
+
+def name_references(host: HostSettings, name: Callable[[str], str]) -> HostSettings:
+    """Apply `name` to the containers whose namespaces or volumes these settings share."""
+
+    def convert(mode: str) -> str:
+        kind, _, other = mode.partition(":")
+        return f"container:{name(other)}" if kind == "container" else mode
+
+    sources = [text.partition(":") for text in host.VolumesFrom or ()]
+    return replace(
+        host,
+        NetworkMode=convert(host.NetworkMode),
+        IpcMode=convert(host.IpcMode),
+        PidMode=convert(host.PidMode),
+        VolumesFrom=[name(other) + colon + mode for other, colon, mode in sources] or None,
+    )
+
+
+def define_volume(found: VolumeView) -> VolumeCreate:
+    """Return the request for a volume, without `size`, which only Docker on XFS has."""
+    options = {key: text for key, text in (found.Options or {}).items() if key != "size"}
+    return VolumeCreate(
+        Name=found.Name, Driver=found.Driver, DriverOpts=options, Labels=found.Labels
+    )
+
+
+def define_network(found: NetworkView) -> NetworkCreate:
+    """Return the request for a network with the same subnets."""
+    if found.ConfigFrom.Network:  # all else is that one's
+        return NetworkCreate(Name=found.Name, Driver=found.Driver, ConfigFrom=found.ConfigFrom)
+    return NetworkCreate(
+        Name=found.Name,
+        Driver=found.Driver,
+        Internal=found.Internal,
+        Attachable=found.Attachable,
+        EnableIPv4=None if found.EnableIPv4 else False,
+        EnableIPv6=found.EnableIPv6,
+        ConfigOnly=found.ConfigOnly,
+        IPAM=found.IPAM,
+        Options=found.Options,
+        Labels=found.Labels,
+    )

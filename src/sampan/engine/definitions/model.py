@@ -1,0 +1,76 @@
+"""The records of definitions. Backups and histories store them: every new field needs a default.
+
+A definition refers to containers and networks by name, since ids don't survive a restore.
+"""
+
+from sampan.rpc.jobs import JobSpec
+from sampan.wire import codec
+from sampan.wire.codec import Wire
+from sampan.wire.containers import CreateRequest
+from sampan.wire.networks import NetworkCreate
+from sampan.wire.volumes import VolumeCreate
+
+RegistryAuths = dict[str, dict[str, str]]  # `auths` of a client's config.json
+
+
+class InjectedFile(Wire, frozen=True, kw_only=True):
+    """A config or secret that Compose copied into a container; `Path` is absolute."""
+
+    Path: str
+    Content: bytes
+    Mode: int
+    Uid: int = 0
+    Gid: int = 0
+
+
+class ResolvedMount(Wire, frozen=True, kw_only=True):
+    """A mount as the container has it. `Source` is a host's path, `Name` a volume's name."""
+
+    Type: str = ""
+    Source: str = ""
+    Name: str = ""
+    Destination: str = ""
+    RW: bool = True
+    Subpath: str = ""
+    ImageId: str = ""
+
+
+class ContainerDefinition(Wire, frozen=True, kw_only=True):
+    """A container: `Request` has its creator's settings and labels, and none of its image's.
+
+    `ImageId` stands in for the request's image, whose name the container still shows. `Hostname`
+    is the one that the engine chose; some databases name their files after it. `Mounts` gives
+    the anonymous volumes their names.
+    """
+
+    Id: str = ""
+    Name: str
+    ImageId: str = ""
+    Hostname: str = ""
+    Request: CreateRequest
+    Mounts: list[ResolvedMount] = []
+    Files: list[InjectedFile] = []
+    Running: bool = False
+    Paused: bool = False
+    StartedNs: int = 0
+
+
+class JobDefinition(Wire, frozen=True, kw_only=True):
+    Name: str
+    Spec: JobSpec
+    Paused: bool = False
+
+    @property
+    def request(self) -> CreateRequest:
+        """The request for the container of each run."""
+        return codec.decode(self.Spec.container_spec, CreateRequest)
+
+
+class EngineDefinitions(Wire, frozen=True, kw_only=True):
+    """The objects of an engine, or some of them, without images and data."""
+
+    Volumes: list[VolumeCreate] = []
+    Networks: list[NetworkCreate] = []
+    Containers: list[ContainerDefinition] = []
+    Jobs: list[JobDefinition] = []
+    Logins: RegistryAuths = {}

@@ -1,0 +1,94 @@
+"""Export and import the definitions of a whole engine. Images and data travel by other means."""
+
+from collections.abc import Awaitable, Callable, Collection
+from pathlib import Path
+
+import msgspec
+
+from sampan.engine.definitions.containers import ContainerDefinitions
+from sampan.engine.definitions.inspected import define_network, define_volume
+from sampan.engine.definitions.model import EngineDefinitions, JobDefinition, RegistryAuths
+from sampan.engine.definitions.order import order_to_create
+from sampan.engine.jobs.store import JobStore
+from sampan.engine.networks import LocalNetworks, view
+from sampan.engine.volumes import Volumes
+from sampan.errors import InvalidArgument, SampanError
+from sampan.lib.atomicfile import write_atomic
+from sampan.lib.structs import Collaborator
+from sampan.lib.text.textfile import decode_text
+from sampan.wire.filters import Filters
+
+
+class DefinitionService(Collaborator, kw_only=True):
+    """`logins` is the engine's config.json."""
+
+    containers: ContainerDefinitions
+    volumes: Volumes
+    networks: LocalNetworks
+    jobs: JobStore
+    create_job: Callable[[JobDefinition], Awaitable[object]]
+    logins: Path
+
+    async def export(self, names: Collection[str] = ()) -> EngineDefinitions:
+        """Return all definitions, or only those of the named containers that exist."""
+        chosen = [one for one in self.containers.list_lasting() if not names or one.name in names]
+        containers = [await self.containers.export(one) for one in chosen]
+        if names:
+            return EngineDefinitions(Containers=containers)
+        run, networks = self.containers.workers.run, await self.networks.service.list()
+        return EngineDefinitions(
+            Volumes=list(map(define_volume, (await self.volumes.list(Filters({}))).Volumes)),
+            Networks=[
+                define_network(view(one, {}))
+                for one in sorted(networks, key=lambda one: not one.config_only)
+                if one.scope == "local" and not one.predefined and one.name != "docker_gwbridge"
+            ],
+            Containers=containers,
+            Jobs=[
+                JobDefinition(Name=one.job.name, Spec=one.job.spec, Paused=one.job.paused)
+                for one in await run(self.jobs.load)
+                if one.job.spec and not one.removal
+            ],
+            Logins=(await run(self._read_logins))[1],
+        )
+
+    async def create(self, wanted: EngineDefinitions) -> list[str]:
+        """Create the objects whose names are free, each wholly or not at all; start no container.
+
+        The first failure ends it, and it may be repeated. A job fires first at its next time.
+        Return a warning for each network that got another subnet.
+        """
+        warnings = []
+        if wanted.Logins:
+            await self.containers.workers.run(self._add_logins, wanted.Logins)
+        for volume in wanted.Volumes:
+            await self.volumes.create(volume)
+        for network in wanted.Networks:
+            if all(one.name != network.Name for one in await self.networks.service.list()):
+                try:
+                    await self.networks.create(network)
+                except SampanError as error:
+                    await self.networks.create(msgspec.structs.replace(network, IPAM=None))
+                    warnings.append(f"network {network.Name} has a new subnet: {error.message}")
+        for container in order_to_create(wanted.Containers):
+            if not self.containers.registry.is_taken(container.Name):
+                await self.containers.create(container)
+        for job in wanted.Jobs:
+            await self.create_job(job)
+        return warnings
+
+    def _read_logins(self) -> tuple[dict[str, object], RegistryAuths]:
+        """Return the file's members, and the logins among them. Blocks."""
+        try:
+            text = decode_text(self.logins.read_bytes()).strip() or "{}"
+            members = msgspec.json.decode(text, type=dict[str, object])
+            return members, msgspec.convert(members.get("auths") or {}, RegistryAuths)
+        except FileNotFoundError:
+            return {}, {}
+        except (OSError, ValueError, msgspec.DecodeError) as error:
+            raise InvalidArgument(f"cannot read the logins in {self.logins}: {error}") from error
+
+    def _add_logins(self, logins: RegistryAuths) -> None:
+        members, present = self._read_logins()
+        self.logins.parent.mkdir(parents=True, exist_ok=True)
+        write_atomic(self.logins, msgspec.json.encode({**members, "auths": logins | present}))

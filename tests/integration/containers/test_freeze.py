@@ -1,0 +1,110 @@
+"""The counted pause for copies: nothing writes, nobody sees it, and no crash makes it last."""
+
+import asyncio
+from functools import partial
+
+import pytest
+from msgspec.structs import replace
+
+from integration.containers.waiting import eventually
+from sampan.engine.containers.record import AFTER, Succession
+from sampan.engine.containers.run import freeze
+from sampan.errors import Conflict
+from sampan.wire.containers import HealthConfig
+
+pytestmark = pytest.mark.anyio
+
+WRITE = ("sh", "-c", "trap exit TERM; while :; do echo x; usleep 10000; done")
+
+
+def hold(world, **options):
+    return world.live.freezes.hold(world.registry, lambda one: one.name != "other", **options)
+
+
+async def is_writing(world, identifier):
+    await asyncio.sleep(0.2)  # the monitor has what was written before
+    before = world.log(identifier)
+    await asyncio.sleep(0.2)
+    return world.log(identifier) != before
+
+
+async def await_writing(world, identifier):
+    before = world.log(identifier)
+    await eventually(lambda: world.log(identifier) != before)
+
+
+async def test_it_lasts_until_the_last_holder_leaves_and_shows_nowhere(world):
+    health = {"Healthcheck": HealthConfig(Test=["CMD", "true"], Interval=10**7, Retries=1)}
+    db = await world.run(*WRITE, config=health)
+    other = await world.run(*WRITE, name="other")
+    await eventually(lambda: world.state(db).health.status == "healthy")
+    async with hold(world) as outer:
+        async with hold(world):
+            await await_writing(world, other)
+        assert not await is_writing(world, db)
+        assert (world.state(db).status, outer.pids) == ("running", {db: world.state(db).pid})
+    await await_writing(world, db)
+    assert not outer.broken
+    assert not {"pause", "unpause", "health_status: unhealthy"} & set(world.story(db))
+
+
+async def test_starts_and_a_users_pause_wait_for_its_end(world):
+    db, paused = await world.run(*WRITE), await world.run(*WRITE)
+    await world.pauser.pause(paused)
+    async with hold(world):
+        late = await world.create(*WRITE)
+        verbs = world.starter.start(late), world.pauser.pause(db), world.pauser.unpause(paused)
+        waiting = asyncio.gather(*verbs)
+        assert not await is_writing(world, paused)
+        assert (world.state(late).status, world.state(db).paused) == ("created", False)
+    await waiting
+    await await_writing(world, paused)
+    await await_writing(world, late)
+    async with hold(world):
+        pass
+    assert not await is_writing(world, db)
+
+
+async def test_a_stop_waits_for_a_while_and_a_kill_breaks_it(world, monkeypatch):
+    first, second, third = [await world.run(*WRITE) for _ in range(3)]
+    async with hold(world) as held:
+        stop = asyncio.create_task(world.stopper.stop(first))
+        assert not await is_writing(world, first)
+    await stop
+    assert not held.broken
+    monkeypatch.setattr(freeze, "STOP_WAITS_S", 0.1)
+    for end in (partial(world.stopper.stop, second), partial(world.stopper.kill, third)):
+        async with hold(world) as held:
+            await end()
+        assert held.broken.endswith("was stopped during the pause")
+    assert world.state(second).exit_code != 137
+
+
+async def test_it_waits_for_an_update_of_either_half(world):
+    old, new = await world.create(*WRITE, name="db"), await world.run(*WRITE, name="other")
+    await world.registry.update(new, partial(replace, succession=Succession(AFTER, old, "db")))
+    for chosen in (old, new):
+        with pytest.raises(Conflict, match="db can't be paused: it is being updated"):
+            async with world.live.freezes.hold(
+                world.registry, lambda one, c=chosen: one.id == c, 0.1
+            ):
+                pass
+    await world.registry.update(new, partial(replace, succession=None))
+
+
+@pytest.mark.parametrize("monitor_thaws", [True, False])
+async def test_it_ends_with_the_daemon(world, monitor_thaws):
+    db = await world.run(*WRITE)
+    task = world.live.task(db)
+    if not monitor_thaws:  # as those of the first release
+        task.pause = lambda **_: type(task).pause(task)
+    holding = hold(world)
+    await holding.__aenter__()
+    await world.die()
+    if monitor_thaws:
+        await await_writing(world, db)
+    after = await world.reborn()
+    await await_writing(after, db)
+    assert not after.state(db).frozen
+    world.live.freezes._frozen.clear()
+    await holding.__aexit__(None, None, None)
