@@ -26,6 +26,7 @@ from sampan.engine.containers.io.archive import Archives
 from sampan.engine.containers.io.changes import Changes, ImageFromContainer
 from sampan.engine.containers.io.rootview import RootViews
 from sampan.engine.containers.run.pause import Pauser
+from sampan.engine.definitions.model import EngineDefinitions
 from sampan.engine.definitions.service import DefinitionService
 from sampan.engine.disk_usage import DiskUsages
 from sampan.engine.jobs.store import JobStore
@@ -39,7 +40,6 @@ from sampan.registry.client import Registries
 from sampan.registry.login import RegistryLogins
 from sampan.server.routers.backups import make_backup_routes
 from sampan.server.routers.container_files import ContainerFilesRouter
-from sampan.server.routers.definitions import make_definition_routes
 from sampan.server.routers.disk_usage import DiskUsageRouter
 from sampan.server.routers.login import make_login_routes
 from sampan.server.routers.networks import make_network_routes
@@ -50,7 +50,7 @@ from sampan.server.routers.swarm_files import make_swarm_file_routes
 from sampan.server.routers.trash import make_trash_routes
 from sampan.server.routers.unsupported import make_refusals
 from sampan.server.routers.volumes import make_copy_routes, make_volume_routes
-from sampan.server.routes import EngineRoute, refresh_before
+from sampan.server.routes import EngineRoute, answer, refresh_before, with_body
 
 
 class LateEngineParts(Struct, frozen=True):
@@ -116,10 +116,18 @@ async def make_late_parts(
         *refresh_before(swarm.take_and_refresh, swarm_routes),
         *ReplacementRouter(replacer=containers.replacer, histories=histories).routes(),
         *updates.make_routes(),
-        *make_definition_routes(definitions),
+        *_make_definition_routes(definitions),
         *make_refusals(),
     ]
     return LateEngineParts(images, registries, backups, updates, routes)
+
+
+def _make_definition_routes(service: DefinitionService) -> list[EngineRoute]:
+    create = with_body(EngineDefinitions, lambda _call, wanted: service.create(wanted))
+    return [
+        answer("GET /sampan/definitions", lambda call: service.export(call.texts("container"))),
+        answer("POST /sampan/definitions", create),
+    ]
 
 
 async def _start_copier(core: Core, parts: Mechanisms, images: ImageWiring) -> list[EngineRoute]:

@@ -12,5 +12,5 @@ def test_files_are_of_today():
     archive = pack_file("/usr/share/page", b"text", FileReference(source="page"))
     with tarfile.open(fileobj=io.BytesIO(archive)) as found:
         members = found.getmembers()
-        assert [each.name for each in members] == ["usr", "usr/share", "usr/share/page"]
+        assert [each.name for each in members] == ["usr/share/page"]
         assert all(time.time() - each.mtime < 60 for each in members)

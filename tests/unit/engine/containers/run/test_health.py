@@ -1,7 +1,7 @@
 import asyncio
 from unittest.mock import Mock
 
-from sampan.engine.containers.live import Background
+from sampan.engine.containers.live import Background, LiveContainers
 from sampan.engine.containers.record import Health, RunState
 from sampan.engine.containers.run.health import HealthChecks
 from sampan.engine.events import EventLog
@@ -33,7 +33,7 @@ async def test_probes_go_on_when_the_machine_is_short_of_something(registry, mon
     await registry.add(one)
     monkeypatch.setattr(Documents, "put", Mock(side_effect=OSError(28, "No space left on device")))
     probes, events = Probes(), EventLog()
-    unused = dict.fromkeys(("live", "paths", "workers"))
+    unused = {"live": LiveContainers(), "paths": None, "workers": None}
     checks = HealthChecks(
         registry=registry, execs=probes, events=events, background=background, **unused
     )
