@@ -12,10 +12,13 @@ from sampan.engine.images.remote.push import Pusher
 from sampan.engine.images.remote.pushed_blobs import PushedBlobs
 from sampan.engine.images.remote.url_archive import ArchiveFetchLimits, RemoteArchives
 from sampan.engine.images.remove import ImageRemover
-from sampan.engine.images.steps import BuildSteps
+from sampan.engine.images.spared import SparedImages
 from sampan.engine.images.tag import Tagger
 from sampan.engine.images.tar import Importer, Loader, Saver
 from sampan.engine.images.users import ImageUser
+from sampan.engine.trash.rules import parse_limits
+from sampan.engine.trash.store import Trash
+from sampan.engine.trash.sweeper import TrashSweeper
 from sampan.lib.concurrency.workers import Workers
 from sampan.oci import image_config
 from sampan.oci.digest import chain_ids, sha256_of
@@ -50,6 +53,9 @@ class Users:
     def users_of(self, image):
         return self.by_image.get(image, [])
 
+    def list_used(self):
+        return set(self.by_image)
+
 
 class ImageEngine:
     def __init__(self, root, settings=None, garbage=None):
@@ -58,16 +64,27 @@ class ImageEngine:
         vars(self).update(stores := storage.stores)
         self.log, self.users = EventLog(), Users()
         self.events = ImageEvents(self.log)
-        self.cache = storage.documents("buildcache")
         self.garbage = garbage or GarbageCollector(**stores, active=tuple)
         self.registries = Registries(settings or RegistrySettings())
-        platforms, steps = PlatformViews(**stores, users=self.users), BuildSteps(self.cache)
-        self.listing = ImageListing(**stores, platforms=platforms, steps=steps, users=self.users)
+        self.trash = Trash(
+            documents=storage.documents("trash"),
+            snapshots=self.snapshots,
+            homes=root / "containers",
+            folder=root / ".trash",
+            limits=parse_limits({}),
+            workers=self.workers,
+        )
+        self.sweeper = TrashSweeper(**stores, trash=self.trash, garbage=self.garbage)
+        platforms = PlatformViews(**stores, users=self.users)
+        self.listing = ImageListing(**stores, platforms=platforms, users=self.users)
         self.inspector = ImageInspector(**stores, platforms=platforms)
         self.tagger = Tagger(images=self.images, events=self.events, workers=self.workers)
         telling = {**stores, "events": self.events}
-        self.remover = ImageRemover(**telling, users=self.users, garbage=self.garbage)
-        self.pruner = ImagePruner(**telling, remover=self.remover, steps=steps, users=self.users)
+        self.remover = ImageRemover(**telling, users=self.users, garbage=self.sweeper)
+        self.spared = SparedImages(**stores, users=self.users)
+        self.pruner = ImagePruner(
+            **telling, remover=self.remover, spared=self.spared, users=self.users
+        )
         archives = RemoteArchives(ArchiveFetchLimits(silence_s=0.5, max_bytes=1 << 20))
         self.importer = Importer(**telling, archives=archives, tagger=self.tagger)
         self.loader, self.saver = Loader(**telling), Saver(**telling)

@@ -8,10 +8,12 @@ import sys
 import time
 
 from bench.reliability.full_disk import fills
+from bench.reliability.history import measure_history
 from bench.reliability.hub_load import hub_load
 from bench.reliability.kills import kills
 from bench.reliability.masses import masses
 from bench.reliability.power_cut import cuts
+from bench.reliability.prunes import prune_on_small_disk
 from bench.reliability.stalled_engine import stall_engine
 from bench.reliability.stalled_hub import stall_hub
 from bench.reliability.undo import kill_undoing
@@ -27,6 +29,8 @@ ROUNDS = {
     "stalls": lambda asked: stall_engine(asked.stalled, kinds=asked.kind),
     "hub-stalls": lambda asked: stall_hub(asked.stalled, kinds=asked.kind),
     "undo": lambda asked: kill_undoing(asked.undos, asked.seed),
+    "prunes": lambda asked: prune_on_small_disk(asked.prunes, asked.seed),
+    "history": lambda asked: measure_history(asked.builds, buildx=asked.buildx),
     "updates": lambda asked: soak_updates(asked.updates),
     "update-kills": lambda asked: soak_kills(asked.update_kills, asked.seed),
 }
@@ -35,6 +39,9 @@ parser = argparse.ArgumentParser(prog="scripts/reliability", description=__doc__
 parser.add_argument("rounds", nargs="*", metavar="round", help=f"{', '.join(ROUNDS)} (all)")
 parser.add_argument("--kills", type=int, default=200, help="of the daemon")
 parser.add_argument("--undos", type=int, default=50, help="kills in removals and copies")
+parser.add_argument("--prunes", type=int, default=60, help="kills in prunes and late undos")
+parser.add_argument("--builds", type=int, default=10_000, help="for `history`")
+parser.add_argument("--buildx", action="store_true", help="make those builds with buildx")
 parser.add_argument("--load", type=int, default=20, help="containers while it is killed")
 parser.add_argument("--fills", type=int, default=20, help="of the disk")
 parser.add_argument("--cuts", type=int, default=50, help="of the power")

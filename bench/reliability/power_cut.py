@@ -47,9 +47,9 @@ def _run(*argv, check=True):
 
 
 @contextmanager
-def _mount_disk(root):
+def mount_disk(root, size="768M"):
     root.mkdir()
-    _run(program("mkfs.ext4"), "-q", "-F", root.with_suffix(".img"), "768M")
+    _run(program("mkfs.ext4"), "-q", "-F", root.with_suffix(".img"), size)
     _run("mount", "-o", "loop", root.with_suffix(".img"), root)
     try:
         yield
@@ -195,7 +195,7 @@ def cuts(count, seed=1):
         outcome.figures["power cuts"] = "left out: this machine has no loop devices"
         return outcome
     outcome.figures |= {"power cuts": count, "with strict mount options": (count + 1) // 2}
-    with watch_engine(outcome, _mount_disk) as engine:
+    with watch_engine(outcome, mount_disk) as engine:
         for number in range(count):
             load = _Load(engine, outcome)
             with run_clients(load.clients, outcome, seed) as over:

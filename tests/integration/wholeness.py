@@ -12,23 +12,32 @@ from contextlib import closing
 from pathlib import Path
 from typing import Any
 
+import msgspec
+
 from integration.harness import Engine
 from integration.leftovers import CGROUPS
+from sampan.store.pruned_images import PrunedImage
 
 Images = dict[str, tuple[set[str], str]]  # the blobs that each needs, the chain that it stands on
+_PRUNED = "documents WHERE kind = 'pruned-image'"
 _TRASH = "documents WHERE kind = 'trash'"
 
 
 def flaws(engine: Engine) -> list[str]:
     database = engine.home / "data" / "sampan.db"
     with closing(sqlite3.connect(f"file:{database}?mode=ro", uri=True)) as rows:
-        images = _images(rows)
+        images = _images(_query(rows, "images", "id, manifest, layers, chain_id"))
+        pruned = [
+            msgspec.json.decode(one, type=PrunedImage) for (one,) in _query(rows, _PRUNED, "body")
+        ]
+        images = _images([row[:4] for one in pruned for row in one.images]) | images
         containers = {key for (key,) in _query(rows, "documents WHERE kind = 'container'", "id")}
         trash = [json.loads(body)["entry"] for (body,) in _query(rows, _TRASH, "body")]
         containers |= {entry["id"] for entry in trash if entry["kind"] == "container"}
         snapshots = _query(rows, "snapshots", "key, parent, directory")
         names = [*_query(rows, "image_refs", "image"), *_query(rows, "image_digests", "image")]
         tops = {top for (top,) in _query(rows, "image_members", "top")}
+        tops |= {row[0] for one in pruned for row in one.image_members}
     running = {found["Id"] for found in engine.call("GET", "/containers/json")}
     return [
         *(f"name of no image {image}" for (image,) in names if image not in images),
@@ -42,9 +51,9 @@ def _query(rows: sqlite3.Connection, source: str, columns: str) -> list[tuple[An
     return rows.execute(f"SELECT {columns} FROM {source}").fetchall()
 
 
-def _images(rows: sqlite3.Connection) -> Images:
+def _images(rows: list[tuple[Any, ...]]) -> Images:
     found = {}
-    for key, manifest, layers, chain in _query(rows, "images", "id, manifest, layers, chain_id"):
+    for key, manifest, layers, chain in rows:
         descriptors = json.loads(layers) + ([json.loads(manifest)] if manifest else [])
         found[key] = ({key, *(one["digest"] for one in descriptors)}, chain)
     return found

@@ -10,7 +10,7 @@ from sampan.builder.cache.records import BuildCache
 from sampan.builder.files.context_copies import ContextCopies
 from sampan.builder.parallelism import StepSlots
 from sampan.daemon.core import Core
-from sampan.daemon.garbage_collection import choose_cache_limit, collect_cache
+from sampan.daemon.garbage_collection import choose_cache_limit, collect_cache, trim_cache
 from sampan.daemon.images import ImageWiring
 from sampan.daemon.mechanisms import Mechanisms
 from sampan.engine.builds.buildkit.bridge import Bridge
@@ -170,4 +170,5 @@ def _make_cache_use(
         kept_bytes = choose_cache_limit(core.instance.data_root) if bound is None else bound
         wishes = chosen.policy or (PruneWish(max_used_bytes=kept_bytes),)
         core.background.spawn(collect_cache(use, wishes), what="build cache collection")
+        core.background.spawn(trim_cache(use), what="build cache trimming")
     return use

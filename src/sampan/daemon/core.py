@@ -47,6 +47,9 @@ class ContainerImageUsers:
             for container in self._registry.using_image(image)
         ]
 
+    def list_used(self) -> set[str]:
+        return self._registry.list_images()
+
 
 class Core(Struct, frozen=True):
     config: DaemonConfig

@@ -3,6 +3,7 @@
 Removals collect at once what they free; this finds what crashes and failed pulls left.
 """
 
+import asyncio
 import logging
 import shutil
 from collections.abc import Sequence
@@ -23,6 +24,7 @@ log = logging.getLogger(__name__)
 FIRST_AFTER_S = 60.0  # a start has more urgent things to do
 GARBAGE_EVERY_S = 3600.0
 CACHE_EVERY_S = 600.0
+COUNT_AFTER_S = 10.0  # after a build
 CACHE_SHARE = 10  # of the disk: one part in so many
 CACHE_MOST_BYTES = 20_000_000_000
 
@@ -59,3 +61,16 @@ async def collect_cache(use: "BuildCacheUse", wishes: Sequence[PruneWish]) -> No
     await repeat(
         collect, every_s=CACHE_EVERY_S, first_after_s=FIRST_AFTER_S / 2, complaint=complaint
     )
+
+
+async def trim_cache(use: "BuildCacheUse") -> None:
+    """Keep the number of cached steps within its limit after builds, until cancelled."""
+
+    async def trim() -> None:
+        await use.cache.grown.wait()
+        await asyncio.sleep(COUNT_AFTER_S)
+        use.cache.grown.clear()
+        if count := await use.trim():
+            log.info(fields("build cache trimmed", records=count))
+
+    await repeat(trim, every_s=0, complaint="trimming the build cache failed")

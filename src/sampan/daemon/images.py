@@ -1,10 +1,12 @@
 """The wiring of images, their registries and their routes."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable, Mapping
+from functools import partial
 from pathlib import Path
 
 from sampan.daemon.configuration.config import DaemonConfig
 from sampan.daemon.core import Core
+from sampan.daemon.jobs import list_job_images
 from sampan.engine.images.commit import ContainerCommit
 from sampan.engine.images.events import ImageEvents
 from sampan.engine.images.inspect import ImageInspector
@@ -19,7 +21,7 @@ from sampan.engine.images.remote.pushed_blobs import PushedBlobs
 from sampan.engine.images.remote.search import ImageSearch
 from sampan.engine.images.remote.url_archive import RemoteArchives
 from sampan.engine.images.remove import ImageRemover
-from sampan.engine.images.steps import BuildSteps
+from sampan.engine.images.spared import SparedImages
 from sampan.engine.images.tag import Tagger
 from sampan.engine.images.tar import Importer, Loader, Saver
 from sampan.engine.trash.sweeper import TrashSweeper
@@ -64,15 +66,10 @@ class ImageWiring:
         storage, workers = core.storage, core.workers
         images, stores = storage.images, storage.stores
         self._events = events = ImageEvents(core.events)
-        self.sweeper = TrashSweeper(
-            trash=core.trash, images=images, garbage=core.collector, workers=workers
-        )
-        self._steps = BuildSteps(storage.documents("buildcache"))
+        self.sweeper = TrashSweeper(**stores, trash=core.trash, garbage=core.collector)
         self._platforms = PlatformViews(**stores, users=core.image_users)
         self.tagger = Tagger(images=images, events=events, workers=workers)
-        self.listing = ImageListing(
-            **stores, platforms=self._platforms, steps=self._steps, users=core.image_users
-        )
+        self.listing = ImageListing(**stores, platforms=self._platforms, users=core.image_users)
         self.committer = ContainerCommit(**stores, tagger=self.tagger, events=events)
         self.saver = Saver(**stores, events=events)
         self.loader = Loader(**stores, events=events)
@@ -87,18 +84,25 @@ class ImageWiring:
             events=events,
         )
 
-    def make_routes(self, list_kept: Callable[[], set[str]]) -> list[EngineRoute]:
-        """Return the routes of images; prunes pass over the images that `list_kept` returns."""
+    def make_routes(
+        self,
+        map_replaced: Callable[[], Mapping[str, int]],
+        list_cached: Callable[[], Iterable[str]],
+    ) -> list[EngineRoute]:
+        """Return the routes of images; see SparedImages for the arguments."""
         events, stores, users = self._events, self._core.storage.stores, self._core.image_users
         remover = ImageRemover(**stores, users=users, events=events, garbage=self.sweeper)
-        self.pruner = ImagePruner(
+        trash = self._core.trash
+        spared = SparedImages(
             **stores,
-            remover=remover,
-            steps=self._steps,
-            list_needed=self.sweeper.list_needed_images,
             users=users,
-            events=events,
-            list_kept=list_kept,
+            list_cached=list_cached,
+            list_of_jobs=partial(list_job_images, self._core),
+            map_replaced=map_replaced,
+            measure_max_bytes=lambda: trash.measure_max_bytes() * (trash.measure_room_bytes() > 0),
+        )
+        self.pruner = ImagePruner(
+            **stores, remover=remover, spared=spared, users=users, events=events
         )
         inspector = ImageInspector(**stores, platforms=self._platforms)
         importer = Importer(**stores, archives=RemoteArchives(), tagger=self.tagger, events=events)

@@ -38,6 +38,16 @@ async def start_jobs(
     return {"/org.mobyproject.extension.jobs.api.v0.Jobs/": serve}, restore
 
 
+def list_job_images(core: Core) -> list[str]:
+    """Return the names of the images that jobs run or mount. Blocks."""
+    documents = core.storage.documents("jobs")
+    if not documents.identifiers("job/"):
+        return []
+    from sampan.engine.jobs.store import JobStore
+
+    return JobStore(documents).list_images()
+
+
 async def _load(core: Core, verbs: ContainerVerbs) -> "JobService":
     from sampan.engine.jobs.runner import JobMeans
     from sampan.engine.jobs.service import JobService

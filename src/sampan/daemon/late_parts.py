@@ -34,6 +34,7 @@ from sampan.engine.networks import LocalNetworks
 from sampan.engine.prune_preview import PrunePreview
 from sampan.engine.replacement.history import KIND as HISTORY
 from sampan.engine.replacement.history import ProjectHistories
+from sampan.engine.trash.namesakes import Namesakes
 from sampan.engine.trash.undo import TrashVerbs
 from sampan.engine.volume_copies import VolumeCopier
 from sampan.registry.client import Registries
@@ -104,14 +105,14 @@ async def make_late_parts(
     swarm_routes += make_swarm_file_routes(swarm)
     routes = [
         *make_backup_routes(backups, coverage, pauses),
-        *images.make_routes(histories.list_images),
+        *images.make_routes(histories.map_images, builds.cache.list_images),
         *builds.routes,
         *_make_file_routes(core, parts, containers, images.committer),
         *DiskUsageRouter(usage=_make_disk_usage(core, parts, containers, images, builds)).routes(),
         *make_login_routes(RegistryLogins(registries=registries)),
         *make_volume_routes(parts.volumes, swarm),
         *await _start_copier(core, parts, images),
-        *await _start_trash(core, networks, parts, images, containers),
+        *await _start_trash(core, networks, parts, images, containers, swarm=swarm),
         *refresh_before(swarm.refresh, network_routes),
         *refresh_before(swarm.take_and_refresh, swarm_routes),
         *ReplacementRouter(replacer=containers.replacer, histories=histories).routes(),
@@ -149,19 +150,26 @@ async def _start_trash(
     parts: Mechanisms,
     images: ImageWiring,
     containers: ContainerWiring,
+    *,
+    swarm: SwarmSeat,
 ) -> list[EngineRoute]:
     """Start sweeping the trash, and return its routes."""
-    verbs = TrashVerbs(**core.shared, trash=core.trash, volumes=parts.volumes, networks=networks)
+    remover = containers.lifecycle.remover
+    verbs = TrashVerbs(
+        **core.shared,
+        trash=core.trash,
+        volumes=parts.volumes,
+        networks=networks,
+        list_all_networks=swarm.networks(networks).list,
+        namesakes=Namesakes(**core.shared, volumes=parts.volumes, remover=remover),
+        sweeper=images.sweeper,
+        scrub=core.storage.database.scrub,
+    )
     await verbs.settle()
     core.background.spawn(images.sweeper.keep_limits(), what="limits of the trash")
     core.background.spawn(images.sweeper.keep_room(), what="room on the disk")
     preview = PrunePreview(
-        containers=containers.lifecycle.remover,
-        networks=verbs.networks,
-        volumes=parts.volumes,
-        images=images.pruner,
-        trash=core.trash,
-        workers=core.workers,
+        containers=remover, networks=networks, volumes=parts.volumes, images=images.pruner
     )
     return make_trash_routes(verbs, preview)
 
@@ -173,16 +181,14 @@ def _make_disk_usage(
     images: ImageWiring,
     builds: Building,
 ) -> DiskUsages:
-    storage = core.storage
     return DiskUsages(
+        **core.storage.stores,
         containers=containers.lister,
         listing=images.listing,
         volumes=parts.volumes,
         cache=builds.cache,
-        images=storage.images,
-        content=storage.content,
-        snapshots=storage.snapshots,
-        workers=core.workers,
+        spared=images.pruner.spared,
+        sweeper=images.sweeper,
     )
 
 

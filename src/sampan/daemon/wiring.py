@@ -118,6 +118,7 @@ class Daemon:
             facts=await workers.run(self._collect_facts),
             host=read_machine_info(),
             tally=lambda: count_objects(core.containers, storage.images),
+            describe_trash=core.trash.summarise,
             swarm=self._swarm.standing,
             listeners=lambda: core.events.listeners,
         )

@@ -2,11 +2,12 @@
 
     images        unpacked layers and stored blobs, each once however many images share it
     containers    their writable layers (images' sizes in `docker images` are apparent sizes)
-    volumes       their content
+    volumes       their content and snapshots
     build cache   results of steps, which may be layers of images too (see builds/cache_use.py), and
                   directories of cache mounts
 
-Layers never change once they are committed: each is measured when it is first asked for.
+What the trash has is in none of these; `measure_trash` has it by kind. An image that a job or a
+rollback needs counts as having a container, since no prune reclaims it.
 """
 
 from collections import Counter
@@ -14,40 +15,31 @@ from collections.abc import Iterable
 from contextlib import suppress
 
 import msgspec
-from msgspec import field
 
 from sampan.engine.builds.cache_use import BuildCacheUse
 from sampan.engine.containers.views.listing import Lister
-from sampan.engine.images.layers import list_chain_ids
 from sampan.engine.images.listing import ImageListing
+from sampan.engine.images.spared import SparedImages
+from sampan.engine.trash.sweeper import TrashSweeper
 from sampan.engine.volumes import Volumes
 from sampan.errors import NotFound
-from sampan.lib.concurrency.workers import Workers
 from sampan.lib.go import gotime
-from sampan.lib.structs import Collaborator
-from sampan.oci.digest import Digest
-from sampan.store.content import ContentStore
 from sampan.store.disk import measure_allocated
-from sampan.store.images import Image, ImageStore
-from sampan.store.snapshots import Snapshotter
+from sampan.store.image_uses import LAYER
+from sampan.store.storage import StoreUser
 from sampan.wire.container_views import ContainerSummary
 from sampan.wire.filters import Filters
 from sampan.wire.images import ImageSummary
 from sampan.wire.system import BuildCacheRecord, DiskUsage
 
-Parts = dict[tuple[str, str], int]  # (layer or blob, its name): bytes
 
-
-class DiskUsages(Collaborator, kw_only=True):
+class DiskUsages(StoreUser, kw_only=True):
     containers: Lister
     listing: ImageListing
     volumes: Volumes
     cache: BuildCacheUse
-    images: ImageStore
-    content: ContentStore
-    snapshots: Snapshotter
-    workers: Workers
-    _layers: dict[str, int] = field(default_factory=dict)
+    spared: SparedImages
+    sweeper: TrashSweeper
 
     async def usage(self, kinds: frozenset[str]) -> DiskUsage:
         """Measure the requested kinds of objects; the lists of other kinds stay None."""
@@ -56,7 +48,9 @@ class DiskUsages(Collaborator, kw_only=True):
         if "image" in kinds:
             size_bytes = await self.workers.run(self._measure_images)
             shown = await self.listing.list(containers=True)
-            images = await self.workers.run(self._fill_image_rows, shown)
+            images = await self.workers.run(
+                self._fill_image_rows, shown, await self.spared.list_needed()
+            )
         if "container" in kinds:
             found = await self.containers.list(Filters(), everything=True)
             containers = await self.workers.run(self._fill_container_rows, found)
@@ -72,49 +66,38 @@ class DiskUsages(Collaborator, kw_only=True):
             BuildCache=cache,
         )
 
+    async def measure_trash(self, kind: str) -> int:
+        """Return the space that the trash takes for one kind of object, after `usage`."""
+        trash = self.sweeper.trash
+        entries = [one for one in trash.list_entries() if one.kind == kind]
+        sizes = await self.workers.run(trash.measure_own, entries)
+        return trash.count_image_bytes() if kind == "image" else sum(sizes.values())
+
     # --- images: blocks -------------------------------------------------------------------------
 
     def _measure_images(self) -> int:
-        """Return the disk space of all layers and blobs, also of those that no image names."""
-        committed = [found.key for found in self.snapshots.walk() if found.committed]
-        self._layers = {key: self._layers[key] for key in committed if key in self._layers}
-        return sum(map(self._measure_layer, committed)) + sum(
-            map(self._measure_blob, self.content.list())
-        )
+        """Return the disk space of all layers and blobs but the trash's, named by images or not."""
+        self.sweeper.review_images()
+        layers = [LAYER + found.key for found in self.snapshots.walk() if found.committed]
+        total_bytes = sum(map(self.measure_part, [*layers, *self.content.list()]))
+        return max(total_bytes - self.sweeper.trash.count_image_bytes(), 0)
 
-    def _measure_layer(self, chain: str) -> int:
-        if chain not in self._layers:
-            with suppress(NotFound):
-                self._layers[chain] = measure_allocated(self.snapshots.upper(chain).parent)
-        return self._layers.get(chain, 0)
-
-    def _measure_blob(self, digest: Digest) -> int:
-        return measure_allocated(self.content.path(digest))
-
-    def _measure_parts(self, image: Image) -> Parts:
-        """Return the sizes of an image's layers and blobs (one digest may be both)."""
-        blobs = {image.id, *(layer.digest for layer in image.layers)}
-        if image.manifest is not None:
-            blobs.add(image.manifest.digest)
-        layers = {
-            ("layer", chain): self._measure_layer(chain) for chain in list_chain_ids(image.spec)
-        }
-        return layers | {("blob", digest): self._measure_blob(digest) for digest in blobs}
-
-    def _fill_image_rows(self, shown: Iterable[ImageSummary]) -> list[ImageSummary]:
+    def _fill_image_rows(
+        self, shown: Iterable[ImageSummary], needed: set[str]
+    ) -> list[ImageSummary]:
         """Fill in each image's disk space, and the part that it shares with other shown images."""
-        found: list[tuple[ImageSummary, Parts]] = []
-        for row in shown:
-            with suppress(NotFound):  # removed meanwhile
-                found.append((row, self._measure_parts(self.images.get(Digest(row.Id)))))
+        found = [(row, self.images.uses.list_parts([row.Id])) for row in shown]
         users = Counter(part for _, parts in found for part in parts)
+        sizes = {part: self.measure_part(part) for part in users}
         return [
             msgspec.structs.replace(
                 row,
-                Size=sum(parts.values()),
-                SharedSize=sum(size for part, size in parts.items() if users[part] > 1),
+                Containers=row.Containers or int(row.Id in needed),
+                Size=sum(sizes[part] for part in parts),
+                SharedSize=sum(sizes[part] for part in parts if users[part] > 1),
             )
             for row, parts in found
+            if parts  # else removed meanwhile
         ]
 
     # --- containers, build cache: block ---------------------------------------------------------
@@ -134,7 +117,7 @@ class DiskUsages(Collaborator, kw_only=True):
         total = 0
         following = self.snapshots.parent(key)
         while following is not None:
-            total += self._measure_layer(following)
+            total += self.snapshots.measure_allocated(following)
             following = self.snapshots.parent(following)
         return total
 

@@ -144,6 +144,7 @@ class SystemInfo(Collaborator, kw_only=True):
     facts: EngineFacts
     host: MachineInfo
     tally: Callable[[], Tally]
+    describe_trash: Callable[[], str] = lambda: "off"
     listeners: Callable[[], int] = lambda: 0
     swarm: Callable[[], SwarmStanding] = SwarmStanding
 
@@ -186,7 +187,7 @@ class SystemInfo(Collaborator, kw_only=True):
             ContainersStopped=tally.stopped,
             Images=tally.images,
             Driver="overlay2",
-            DriverStatus=_list_storage_driver_status(facts),
+            DriverStatus=[*_list_storage_driver_status(facts), ("Trash", self.describe_trash())],
             Plugins=PluginsInfo(
                 Volume=list(facts.volume_drivers),
                 Network=["bridge", "host", "ipvlan", "macvlan", "null", "overlay"],

@@ -5,9 +5,7 @@ from collections.abc import Collection
 from sampan.engine.containers.run.remove import Remover
 from sampan.engine.images.prune import ImagePruner
 from sampan.engine.networks import LocalNetworks
-from sampan.engine.trash.store import Trash
 from sampan.engine.volumes import Volumes
-from sampan.lib.concurrency.workers import Workers
 from sampan.lib.structs import Collaborator
 from sampan.wire.filters import Filters
 
@@ -17,8 +15,6 @@ class PrunePreview(Collaborator, kw_only=True):
     networks: LocalNetworks
     volumes: Volumes
     images: ImagePruner
-    trash: Trash
-    workers: Workers
 
     async def list_names(
         self, kinds: Collection[str], filters: Filters, *, all_images: bool
@@ -39,11 +35,6 @@ class PrunePreview(Collaborator, kw_only=True):
             volumes = await self.volumes.list_prunable(filters, leaving)
             found["volumes"] = [one.name for one in volumes]
         if "images" in kinds:
-            if (
-                self.trash.limits.keep_ns
-                and await self.workers.run(self.trash.measure_room_bytes) > 0
-            ):
-                leaving = set()  # in the trash they still keep their images
             asked = Filters({**filters.values, "dangling": (str(not all_images).lower(),)})
             found["images"] = await self.images.list_prunable(asked, leaving)
         return found

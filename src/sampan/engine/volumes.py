@@ -142,16 +142,20 @@ class Volumes(Collaborator, kw_only=True):
         async with self._locks.hold(name):
             return await self.workers.run(self.store.get, name)
 
-    async def rename(self, name: str, new: str) -> None:
-        """Rename a volume that no container uses. Raises NoSuchVolume and Conflict."""
+    async def rename(self, name: str, new: str, *, is_replaced: bool = False) -> None:
+        """Rename a volume that no container uses. Raises NoSuchVolume and Conflict.
+
+        One that `is_replaced` leaves its stopped containers to its successor, and loses its labels.
+        """
         check_name(new)
         if name == new:
             raise Conflict(f"a volume {new} exists")
         async with self._locks.hold(min(name, new)), self._locks.hold(max(name, new)):
             volume = await self.workers.run(self.store.get, name)
-            if (users := self.users.volumes_in_use().get(name, [])) or name in self._held:
+            users = [] if is_replaced else self.users.volumes_in_use().get(name, [])
+            if users or name in self._held:
                 raise Conflict(f"rename {name}: volume is in use - [{', '.join(users)}]")
-            await self.workers.run(self.store.rename, name, new)
+            await self.workers.run(self.store.rename, name, new, keeps_labels=not is_replaced)
         self.events.publish("volume", "rename", new, {"driver": volume.driver, "oldName": name})
 
     async def disown(self, names: Sequence[str]) -> None:
@@ -181,8 +185,9 @@ class Volumes(Collaborator, kw_only=True):
     async def prune(self, filters: Filters) -> VolumesPruned:
         """Remove unused volumes: anonymous ones, or all with the filter `all=true`."""
         removed, reclaimed = [], 0
-        for volume in await self.list_prunable(filters):
-            size_bytes = await self.workers.run(self.store.usage_bytes, volume)
+        chosen = await self.list_prunable(filters)  # measured first: the trash spares one burst
+        sizes = await self.workers.run(lambda: list(map(self.store.usage_bytes, chosen)))
+        for volume, size_bytes in zip(chosen, sizes, strict=True):
             with suppress(VolumeInUse):  # by a container that came meanwhile
                 await self.remove(volume.name, force=True)
                 removed.append(volume.name)

@@ -1,10 +1,12 @@
 """Garbage collection: what no image, no user of a snapshot and no lease refers to goes away.
 
 Roots are the images (their config, manifest, layer blobs and chains), what the tops of names refer
-to, the active snapshots that the callers of `collect` name, and all leases. Mark
-reads the roots once; sweep checks each candidate against the leases under their lock and removes it
-there, so an operation that has added something to its lease and then finds it present can rely on
-it. Partial downloads have bounds of their own, which the content store knows.
+to, the pruned images that the trash keeps, the active snapshots that `active` names, and all
+leases. Mark reads the roots once; sweep checks each candidate against the leases under their lock
+and removes it there, so an operation that has added something to its lease and then finds it
+present can rely on it. Partial downloads have bounds of their own, which the content store knows.
+
+The candidates are everything on the disk, or after a removal only the parts that it released.
 """
 
 import threading
@@ -15,8 +17,9 @@ from pathlib import Path
 
 from msgspec import Struct, field
 
-from sampan.oci.digest import Digest, chain_ids
+from sampan.oci.digest import Digest
 from sampan.store.content import BlobNotFound
+from sampan.store.image_uses import LAYER
 from sampan.store.removal import remove_tree
 from sampan.store.snapshots import Snapshot
 from sampan.store.storage import StoreUser
@@ -40,29 +43,36 @@ class GarbageCollector(StoreUser, kw_only=True):
     active: Callable[[], Iterable[str]]
     _running: threading.Lock = field(default_factory=threading.Lock)
 
-    def collect(self) -> CollectedGarbage:
+    def collect(self, *, only_released: bool = False) -> CollectedGarbage:
         """Mark and sweep once."""
         with self._running, self.leases.collecting():
             # candidates first: what is made while the roots are being read is none
-            everything: dict[str, Snapshot] = {one.key: one for one in self.snapshots.walk()}
-            digests = list(self.content.list())
-            snapshots, content = self._mark()
-            removed, snapshot_bytes = self._sweep_snapshots(everything, snapshots)
-            blobs, blob_bytes = self._sweep_content(digests, content)
+            released = set(filter(self._is_here, self.images.uses.take_released()))
+            if only_released:
+                keys = [one.removeprefix(LAYER) for one in released if one.startswith(LAYER)]
+                found = list(map(self.snapshots.get, keys))
+                digests = [Digest(one) for one in released if not one.startswith(LAYER)]
+            else:
+                found, digests = list(self.snapshots.walk()), list(self.content.list())
+            everything: dict[str, Snapshot] = {one.key: one for one in found}
+            marked = self._mark([*digests, *(LAYER + key for key in everything)])
+            marked.update(() if only_released else self.images.tops.reachable())  # late documents
+            removed, snapshot_bytes = self._sweep_snapshots(everything, marked)
+            blobs, blob_bytes = self._sweep_content(digests, marked)
+            self.images.uses.release(list(filter(self._is_here, released - marked)))  # leased
             self.content.clean_partial()
         return CollectedGarbage(blobs, removed, snapshot_bytes + blob_bytes)
 
-    def _mark(self) -> tuple[set[str], set[str]]:
-        """Return the snapshot keys and the digests that are referred to."""
-        snapshots: set[str] = {*self.active()}
-        content: set[str] = {*self.images.tops.reachable()}
-        for image in self.images.list():
-            content.add(image.id)
-            content.update(layer.digest for layer in image.layers)
-            if image.manifest is not None:
-                content.add(image.manifest.digest)
-            snapshots.update(chain_ids(image.spec.rootfs.diff_ids))
-        return snapshots, content
+    def _is_here(self, part: str) -> bool:
+        if part.startswith(LAYER):
+            return self.snapshots.exists(part.removeprefix(LAYER))
+        return self.content.has(Digest(part))
+
+    def _mark(self, parts: Iterable[str]) -> set[str]:
+        """Return parts that are referred to, among them all such of `parts`."""
+        marked = {*(LAYER + key for key in self.active()), *self.images.uses.count(parts)}
+        # after the images: a prune copies an image before it removes it
+        return marked.union(*(one.parts for one in self.images.pruned.read_all().values()))
 
     def _sweep_snapshots(
         self, everything: Mapping[str, Snapshot], marked: set[str]
@@ -70,7 +80,7 @@ class GarbageCollector(StoreUser, kw_only=True):
         """Remove snapshots that nothing marked or leased needs; return their number and bytes."""
         kept: set[str] = set()
         for key, snapshot in everything.items():
-            if key in marked or self._is_leased(snapshot):
+            if LAYER + key in marked or self._is_leased(snapshot):
                 kept.update(_list_lineage(snapshot, everything))
         doomed = [snapshot for key, snapshot in everything.items() if key not in kept]
         doomed.sort(key=lambda snapshot: len(_list_lineage(snapshot, everything)), reverse=True)

@@ -71,27 +71,3 @@ def _clear(cursor: sqlite3.Cursor, identifier: Digest, *, untagged: bool) -> Cle
 def parse_names(rows: Iterable[tuple[str]]) -> list[Reference]:
     """Return the references in the rows of `NAMES`, sorted."""
     return sorted((parse_reference(text) for (text,) in rows), key=str)
-
-
-_Node = dict[Digest, "_Node"]
-
-
-class LayerTree:
-    """The layer stacks of images, as a tree from the base up."""
-
-    def __init__(self) -> None:
-        self._root: _Node = {}
-
-    def add(self, diff_ids: Iterable[Digest]) -> None:
-        node = self._root
-        for diff_id in diff_ids:
-            node = node.setdefault(diff_id, {})
-
-    def count_shared(self, diff_ids: Iterable[Digest]) -> int:
-        """Count how many of these layers, from the lowest on, an added image has as well."""
-        node, count = self._root, 0
-        for diff_id in diff_ids:
-            if diff_id not in node:
-                break
-            node, count = node[diff_id], count + 1
-        return count

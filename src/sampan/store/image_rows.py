@@ -2,13 +2,13 @@
 
 An image is visible from the moment its row is committed; before that its config, its layers' blobs
 and its snapshots must be in place, held by a lease. A row keeps all of these from gc, whether a
-name points to it or not: only `remove` ends it. Config documents are immutable, so parsed ones are
-kept in memory.
+name points to it or not: only `remove` ends it. Config documents are immutable, so the last parsed
+ones are kept in memory.
 """
 
+import json
 import threading
-from collections.abc import Mapping, Sequence
-from contextlib import suppress
+from collections.abc import Iterable, Mapping, Sequence
 
 from sampan.errors import NotFound
 from sampan.oci import image_config
@@ -17,20 +17,14 @@ from sampan.oci.digest import Digest, chain_ids
 from sampan.oci.image_config import ImageSpec
 from sampan.oci.reference import Reference
 from sampan.store.content import ContentStore
-from sampan.store.image_clearing import (
-    NAMES,
-    RELEASE,
-    Cleared,
-    LayerTree,
-    clear_images,
-    parse_names,
-)
+from sampan.store.image_clearing import NAMES, RELEASE, Cleared, clear_images, parse_names
 from sampan.store.image_records import COLUMNS, Image, from_row, replace_layers, to_row
 from sampan.store.metadata import Database
 from sampan.store.tops import FORGET_UNNAMED
 
 Images = list[Image]  # the store has a method named list
 RECLAIM = "UPDATE images SET tagged_ns = max(tagged_ns, ?) WHERE id = ?"
+_MOST_SPECS = 2048
 
 
 class NoSuchImage(NotFound):
@@ -91,8 +85,7 @@ class ImageRows:
                 " built_here = max(built_here, excluded.built_here)",
                 to_row(image),
             )
-        with self._specs_lock:
-            self._specs.setdefault(identifier, spec)
+        self._remember(identifier, spec)
         return self.get(identifier)
 
     def get(self, identifier: Digest) -> Image:
@@ -106,25 +99,22 @@ class ImageRows:
         """Return all images, newest first."""
         return self._select("ORDER BY created_ns DESC, id", ())
 
+    def get_many(self, identifiers: Iterable[str]) -> Images:
+        """Return those of the images that exist, newest first."""
+        rest = "WHERE id IN (SELECT value FROM json_each(?)) ORDER BY created_ns DESC, id"
+        return self._select(rest, (json.dumps([*identifiers]),))
+
+    def has_children(self, identifier: Digest) -> bool:
+        query = "SELECT 1 FROM images WHERE parent = ? LIMIT 1"
+        return bool(self._database.query(query, (identifier,)))
+
     def identifiers(self) -> set[Digest]:
         """Return the ids of all images, without reading their configs."""
         return {identifier for (identifier,) in self._database.query("SELECT id FROM images")}
 
     def is_in_memory(self, identifier: Digest) -> bool:
-        """Return whether the image was read before and not removed since. Doesn't block."""
+        """Return whether the image was read lately and not removed since. Doesn't block."""
         return identifier in self._specs
-
-    def count_shared_layers(self, spec: ImageSpec) -> int:
-        """Count how many of these layers, from the lowest on, a stored image has as well."""
-        own, most = spec.rootfs.diff_ids, 0
-        for identifier in self.identifiers():
-            with suppress(NotFound):  # removed just now
-                other = self._read_spec(identifier).rootfs.diff_ids
-                while own[: most + 1] == other[: most + 1] and most < len(own):
-                    most += 1
-            if most == len(own):
-                break
-        return most
 
     def children(self, identifier: Digest) -> Images:
         """Return the images that were built directly from this one."""
@@ -194,14 +184,6 @@ class ImageRows:
                     self._specs.pop(image.id, None)
         return done
 
-    def layer_tree(self) -> LayerTree:
-        """Return the layer stacks of all images."""
-        tree = LayerTree()
-        for identifier in self.identifiers():
-            with suppress(NotFound):  # removed just now
-                tree.add(self._read_spec(identifier).rootfs.diff_ids)
-        return tree
-
     def _select(self, rest: str, values: Sequence[object]) -> Images:
         rows = self._database.query(f"SELECT {COLUMNS} FROM images {rest}", values)  # noqa: S608 - `rest` is ours
         return [from_row(row, self._read_spec(row[0])) for row in rows]
@@ -211,7 +193,10 @@ class ImageRows:
             known = self._specs.get(identifier)
         if known is not None:
             return known
-        spec = image_config.decode(self._content.read(identifier))
+        return self._remember(identifier, image_config.decode(self._content.read(identifier)))
+
+    def _remember(self, identifier: Digest, spec: ImageSpec) -> ImageSpec:
         with self._specs_lock:
-            self._specs[identifier] = spec
-        return spec
+            if len(self._specs) >= _MOST_SPECS:
+                del self._specs[next(iter(self._specs))]
+            return self._specs.setdefault(identifier, spec)

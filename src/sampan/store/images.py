@@ -15,7 +15,9 @@ from sampan.oci.reference import Reference, parse_reference
 from sampan.store.content import ContentStore
 from sampan.store.image_records import Image, NamedImage
 from sampan.store.image_rows import RECLAIM, ImageRows, Images, NoSuchImage
+from sampan.store.image_uses import ImageUses
 from sampan.store.metadata import Database
+from sampan.store.pruned_images import PrunedImages
 from sampan.store.tops import FORGET_UNNAMED, Tops, forget_member, is_there, write_top
 
 __all__ = ["Image", "ImageStore", "NamedImage", "NoSuchImage"]
@@ -37,6 +39,8 @@ class ImageStore(ImageRows):
     def __init__(self, database: Database, content: ContentStore) -> None:
         super().__init__(database, content)
         self.tops = Tops(database, content)
+        self.uses = ImageUses(database, self, self.tops)
+        self.pruned = PrunedImages(database, self.uses)
         self._publishing = threading.Lock()
 
     # --- names ------------------------------------------------------------------------------

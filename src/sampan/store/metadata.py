@@ -16,7 +16,8 @@ import sqlite3
 import threading
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from contextlib import AbstractContextManager, contextmanager
+from contextlib import AbstractContextManager, contextmanager, suppress
+from itertools import product
 from pathlib import Path
 from threading import Lock
 from typing import Any, cast
@@ -82,15 +83,19 @@ class Database:
     """Owner of the file. Transactions of one thread don't nest."""
 
     def __init__(self, path: Path) -> None:
+        self._path = path
         self._lock = threading.Lock()
         self._reading = threading.Lock()
         self._unchecked = 0  # transactions since the spare pages were counted
+        self._changed: set[Any] = set()  # see `watch`
         self.shared = SharedCommits(self.transaction)
         self._connection = sqlite3.connect(path, isolation_level=None, check_same_thread=False)
         try:
             self._connection.execute("PRAGMA journal_mode = WAL")
             self._connection.execute("PRAGMA synchronous = FULL")
             self._connection.execute("PRAGMA foreign_keys = ON")
+            self._connection.execute("PRAGMA secure_delete = ON")
+            self._connection.execute("PRAGMA temp_store = MEMORY")
             self._connection.execute("PRAGMA busy_timeout = 5000")
             self._connection.execute(f"PRAGMA wal_autocheckpoint = {CHECKPOINT_PAGES}")
             schema.migrate(self._connection)
@@ -146,6 +151,39 @@ class Database:
         """Return the rows of one SELECT, without waiting for writers."""
         with self._reading:
             return self._reader.execute(statement, values).fetchall()
+
+    def watch(self, columns: Mapping[str, Sequence[str]]) -> None:
+        """Note from now on the values that changed rows have in these columns, by table."""
+        events = {"INSERT": ["new"], "UPDATE": ["old", "new"], "DELETE": ["old"]}
+        with self._lock:
+            self._connection.create_function("note", 1, self._changed.add)
+            self._connection.execute("PRAGMA recursive_triggers = ON")  # REPLACE deletes, too
+            for (table, names), (event, rows) in product(columns.items(), events.items()):
+                notes = ", ".join(f"note({row}.{name})" for row, name in product(rows, names))
+                self._connection.execute(
+                    f"CREATE TEMP TRIGGER IF NOT EXISTS {table}_{event} AFTER {event} ON {table}"
+                    f" BEGIN SELECT {notes}; END"
+                )
+
+    def add_changed(self, values: set[Any]) -> set[Any]:
+        """Move the noted values into `values`, once their transactions have ended; return it."""
+        if self._changed:
+            with self._lock:
+                values |= self._changed - {None}
+                self._changed.clear()
+        return values
+
+    def scrub(self) -> bool:
+        """Rewrite the file and empty its log, so that no deleted row stays; return if it worked."""
+        with self._lock:
+            with suppress(sqlite3.OperationalError):  # no room: `secure_delete` has to do
+                self._connection.execute("VACUUM")
+            keep_spare_pages(self._connection)
+            is_busy = True
+            with self._reading, suppress(sqlite3.OperationalError):
+                is_busy = self._connection.execute("PRAGMA wal_checkpoint(TRUNCATE)").fetchone()[0]
+            reserve_log(self._path)
+        return not is_busy
 
     def close(self) -> None:
         with self._reading:

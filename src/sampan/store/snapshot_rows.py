@@ -13,7 +13,7 @@ from msgspec import Struct
 from sampan.errors import AlreadyExists, NotFound
 from sampan.lib.go import gotime
 from sampan.oci.digest import ChainId
-from sampan.store.disk import measure_files
+from sampan.store.disk import measure_allocated, measure_files
 from sampan.store.metadata import Database
 
 SnapshotKey = NewType("SnapshotKey", str)
@@ -60,6 +60,7 @@ class SnapshotRows:
     def __init__(self, root: Path, database: Database) -> None:
         self._root = root
         self._database = database
+        self._allocated: dict[str, int] = {}  # by key
 
     @property
     def root(self) -> Path:
@@ -95,6 +96,12 @@ class SnapshotRows:
         """Return a layer's own size: as recorded if it is committed, else as measured now."""
         found = self.get(key)
         return found.usage if found.committed else measure(self.upper(key))
+
+    def measure_allocated(self, chain: str) -> int:
+        """Return a layer's blocks on the disk, measured once; 0 if it isn't here."""
+        if chain not in self._allocated and (row := self._find(chain)):
+            self._allocated[chain] = measure_allocated(self._root / row[3])
+        return self._allocated.get(chain, 0)
 
     def chain_usage(self, key: str) -> Usage:
         """Return the size of a committed snapshot with all layers below it."""

@@ -257,6 +257,7 @@ class Snapshotter(SnapshotRows):
                     with suppress(sqlite3.IntegrityError):
                         cursor.execute("DELETE FROM snapshots WHERE key = ?", (key,))
                         directories[key] = row[3]
+                        self._allocated.pop(key, None)
         aside = {key: self._set_aside(directory) for key, directory in directories.items()}
         return {key: path for key, path in aside.items() if path is not None}
 

@@ -8,7 +8,10 @@ from typing import TypedDict
 
 from sampan.lib.concurrency.workers import Workers
 from sampan.lib.structs import Collaborator
+from sampan.oci.digest import Digest
 from sampan.store.content import ContentStore
+from sampan.store.disk import measure_allocated
+from sampan.store.image_uses import LAYER
 from sampan.store.images import ImageStore
 from sampan.store.leases import Leases
 from sampan.store.metadata import Database, Documents
@@ -45,6 +48,12 @@ class StoreUser(Collaborator, kw_only=True):
             unpacker=self.unpacker,
             workers=self.workers,
         )
+
+    def measure_part(self, part: str) -> int:
+        """Return the disk space of a layer or blob (image_uses.py); 0 if it isn't here."""
+        if part.startswith(LAYER):
+            return self.snapshots.measure_allocated(part.removeprefix(LAYER))
+        return measure_allocated(self.content.path(Digest(part)))
 
 
 class Storage(StoreUser, kw_only=True):

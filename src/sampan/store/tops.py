@@ -31,6 +31,10 @@ FORGET_UNNAMED = (
     " AND EXISTS (SELECT 1 FROM image_members AS other"
     " WHERE other.image = image_members.image AND other.rowid > image_members.rowid)"
 )
+NAMED_TOPS = (
+    "SELECT top FROM image_refs WHERE top IS NOT NULL"
+    " UNION ALL SELECT digest FROM image_digests UNION ALL SELECT top FROM image_members"
+)
 
 
 class TopMember(Struct, frozen=True):
@@ -145,11 +149,11 @@ class Tops:
 
     def reachable(self) -> Iterator[Digest]:
         """Yield all tops and the digests that they refer to, stored here or not."""
-        rows = self._database.query(
-            "SELECT top FROM image_refs WHERE top IS NOT NULL"
-            " UNION SELECT digest FROM image_digests UNION SELECT top FROM image_members"
-        )
-        return self.walk(top for (top,) in rows)
+        return self.walk(top for (top,) in self._database.query(NAMED_TOPS))
+
+    def is_named(self, top: Digest) -> bool:
+        """Return whether a name, a repository or an image keeps the top."""
+        return bool(self._database.query(f"SELECT 1 FROM ({NAMED_TOPS}) WHERE top = ?", (top,)))  # noqa: S608 - a constant
 
     def walk(self, start: Iterable[Digest]) -> Iterator[Digest]:
         """Yield these documents and the manifests and blobs that they refer to, each once."""

@@ -254,7 +254,7 @@ class VolumeStore:
         remove_folder(old)
         return volume
 
-    def rename(self, name: str, new: str) -> None:
+    def rename(self, name: str, new: str, *, keeps_labels: bool = True) -> None:
         """Rename a volume. Raises NoSuchVolume, and Conflict if the new name is taken."""
         with self._get_lock(new), self._lock:
             document = self._find_document(name)
@@ -265,7 +265,9 @@ class VolumeStore:
                 return
             self.check_free(new)
             labels = {key: one for key, one in document.labels.items() if key != ANONYMOUS_LABEL}
-            named = msgspec.structs.replace(document, labels=labels, owner="")
+            named = msgspec.structs.replace(
+                document, labels=labels if keeps_labels else {}, owner=""
+            )
             self._documents.put(new, msgspec.json.encode(named))
             try:
                 (self._root / name).rename(self._root / new)
@@ -321,11 +323,14 @@ class VolumeStore:
                     remove_folder(aside)
 
     def usage_bytes(self, volume: LocalVolume) -> int:
-        """Return the disk space of the volume's content, as `du` counts it.
+        """Return the disk space of the volume's content and snapshots, as `du` counts it.
 
         A volume with options takes none here, and its server may not answer: it isn't measured.
         """
-        return 0 if volume.options else measure_allocated(volume.mountpoint, below_only=True)
+        folders = () if volume.options else ("_data", "_snapshots")
+        return sum(
+            measure_allocated(self._root / volume.name / one, below_only=True) for one in folders
+        )
 
     def _read_all(self) -> dict[str, _Document]:
         rows = self._documents.all()

@@ -17,4 +17,5 @@ class TrashReport(Wire, frozen=True, kw_only=True):
     """The items that are in the trash, or that a request restored or deleted."""
 
     Items: list[TrashItem] = []
+    Running: list[str] = []  # restored containers that were started in the place of others
     Warnings: list[str] = []

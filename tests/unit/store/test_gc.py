@@ -112,13 +112,13 @@ def test_a_lease_that_ends_during_a_collection_still_counts(store, collector, im
     lease.add_snapshot(found.chain_id)
     mark = collector._mark
 
-    def mark_then_finish():
-        roots = mark()
+    def mark_then_finish(_collector, parts):
+        roots = mark(parts)
         store.images.add(config, found.layers, size_bytes=1)
         lease_context.__exit__(None, None, None)
         return roots
 
-    monkeypatch.setattr(GarbageCollector, "_mark", lambda _: mark_then_finish())
+    monkeypatch.setattr(GarbageCollector, "_mark", mark_then_finish)
     collector.collect()
     assert store.content.has(found.layers[0].digest)
     assert keys(store) == {found.chain_id}

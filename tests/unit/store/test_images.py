@@ -154,16 +154,6 @@ def test_an_image_may_be_removed_while_it_is_pushed(store, add):
     assert store.images.find(named(f"app@{DIGEST}")) is None
 
 
-def test_layers_are_shared_from_the_lowest_on(store):
-    def spec(letters):
-        return ImageSpec(rootfs=RootFS(diff_ids=tuple(f"sha256:{one * 64}" for one in letters)))
-
-    assert store.images.count_shared_layers(spec("abc")) == 0
-    for letters, shared in {"bc": 0, "abd": 2, "ae": 2, "abcd": 3}.items():
-        store.images.add(image_config.encode(spec(letters)), [LAYER] * len(letters), size_bytes=1)
-        assert store.images.count_shared_layers(spec("abc")) == shared
-
-
 def test_all_names_are_what_each_image_says(store, add):
     one, two, _ = add("1"), add("2"), add("3")
     for text in ("b", "a"):

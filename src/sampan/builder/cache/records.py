@@ -16,14 +16,16 @@ build that is cached from end to end writes nothing.
 Entries that were used since the oldest running build began are in use, and stay.
 """
 
+import asyncio
 import threading
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, ExitStack, contextmanager, suppress
 from typing import Protocol
 
 import msgspec
+from msgspec.structs import replace
 
-from sampan.builder.cache.keys import CacheKey, StepPlace
+from sampan.builder.cache.keys import CacheKey, KeyParts, StepPlace
 from sampan.builder.cache.misses import StepInputs, list_reasons, remember_inputs
 from sampan.builder.progress import Reason
 from sampan.builder.results import ImageState, VertexResult
@@ -32,11 +34,14 @@ from sampan.lib.concurrency.workers import Workers
 from sampan.lib.go import gotime
 from sampan.oci.digest import Digest
 from sampan.store.image_records import LocalLayer, top_layer
+from sampan.store.image_uses import RESULT
 from sampan.store.images import ImageStore
 from sampan.store.metadata import Documents
 from sampan.store.storage import StoreUser
 
-_AT, _APART, _RESULT = "at:", "apart:", "result:"
+_AT, _APART = "at:", "apart:"
+_AT_ONCE = 32  # documents in one commit: it must fit into the log's reserve (lib/sqlitespare.py)
+_NO_PARTS = KeyParts(kind="")
 
 
 class CachedStep(msgspec.Struct, frozen=True, kw_only=True):
@@ -94,6 +99,8 @@ class BuildCache:
         self._running: dict[int, int] = {}  # builds: when they began
         self._used: dict[str, tuple[int, int]] = {}  # key: (when last, how often since)
         self._places: dict[str, bytes] = {}  # changes that aren't written yet
+        self._entries: dict[str, CachedStep] | None = None  # see `entries`
+        self.grown = asyncio.Event()  # for whoever keeps the limit, who clears it
 
     # --- builds -----------------------------------------------------------------------------
 
@@ -134,6 +141,7 @@ class BuildCache:
 
     async def record(self, made: Sequence[SolvedStep]) -> None:
         await self._workers.run(self._record, made)
+        self.grown.set()
 
     async def keep_result(self, image: Digest) -> None:
         """Note that a build has ended with this image, which is the user's from now on."""
@@ -142,18 +150,12 @@ class BuildCache:
     # --- its owners: all blocking -----------------------------------------------------------
 
     def entries(self) -> dict[str, CachedStep]:
-        """Return all entries by key; some of their images may be gone."""
+        """Return all entries by key, without their inputs; some of their images may be gone."""
         self._write_uses()
-        return {
-            key: entry
-            for key, body in self._documents.all()
-            if ":" not in key and (entry := _decode(body)) is not None
-        }
-
-    def results(self) -> frozenset[str]:
-        """Return the ids of the images that builds ended with."""
-        found = self._documents.identifiers(_RESULT)
-        return frozenset(key.removeprefix(_RESULT) for key in found)
+        with self._lock:
+            if self._entries is None:
+                self._entries = _summarise(self._documents.all())
+            return dict(self._entries)
 
     def in_use(self, entry: CachedStep) -> bool:
         """Return whether the entry was used since the oldest running build began."""
@@ -169,7 +171,7 @@ class BuildCache:
             entry = self.entry(key)
             if entry is None or key in self._ahead or key in self._used or self.in_use(entry):
                 return False
-            self._documents.remove(key)
+            self.forget([key])
             then(entry)
             return True
 
@@ -180,32 +182,30 @@ class BuildCache:
             return None
 
     def forget(self, keys: Iterable[str]) -> None:
-        """Remove entries, and their pending counts of uses."""
-        gone = set(keys)
-        with self._counting:
+        """Remove documents; of entries also the pending counts of uses."""
+        gone = list(keys)
+        for first in range(0, len(gone), _AT_ONCE):
+            self._documents.remove_many(gone[first : first + _AT_ONCE])
+        with self._lock, self._counting:
             for key in gone:
                 self._ahead.pop(key, None)
                 self._used.pop(key, None)
-        for key in gone:
-            self._documents.remove(key)
+                (self._entries or {}).pop(key, None)
 
-    def tidy(self) -> int:
-        """Remove the entries whose images are gone, and documents that lead nowhere; count the
-        former.
-        """
-        alive = {image.id for image in self._images.list()}
-        entries = self.entries()
-        dead = {key for key, entry in entries.items() if entry.image not in alive}
-        self.forget(dead)
-        for name, body in self._documents.all():
-            lost_place = name.startswith((_AT, _APART)) and (
-                body.decode() not in entries.keys() - dead
-            )
-            lost_result = name.startswith(_RESULT) and name.removeprefix(_RESULT) not in alive
-            unreadable = ":" not in name and name not in entries
-            if lost_place or lost_result or unreadable:
-                self._documents.remove(name)
-        return len(dead)
+    def tidy(self) -> None:
+        """Remove the entries whose images are gone, and documents that lead nowhere."""
+        with self._lock:
+            documents = self._documents.all()
+            self._entries = _summarise(documents)
+            entries = dict(self._entries)
+        alive: set[str] = {*self._images.identifiers()}  # last: it has what those refer to
+        alive.update([key for key, entry in entries.items() if entry.image in alive])
+        self.forget(
+            name
+            for name, body in documents
+            if (body.decode() if name.startswith((_AT, _APART)) else name.removeprefix(RESULT))
+            not in alive
+        )
 
     # --- in a worker ------------------------------------------------------------------------
 
@@ -308,12 +308,12 @@ class BuildCache:
 
     def _keep_result(self, image: Digest) -> None:
         """Record the image as the final result of a build."""
-        self._images.reclaim(image)
-        name = f"{_RESULT}{image}"
+        name = f"{RESULT}{image}"
         try:
             self._documents.get(name)
         except NotFound:
             self._documents.put(name, b"")
+        self._images.reclaim(image)  # last: its change makes store/image_uses.py read the note
 
     def _write_uses(self, also: Mapping[str, bytes] | None = None) -> None:
         """Write the pending uses and places, and the documents `also`, in one transaction."""
@@ -324,11 +324,23 @@ class BuildCache:
         for key, (when_ns, count) in used.items():
             entry = self.entry(key)
             if entry is not None:
-                entry = msgspec.structs.replace(entry, used_ns=when_ns, uses=entry.uses + count)
+                entry = replace(entry, used_ns=when_ns, uses=entry.uses + count)
                 bodies[key] = msgspec.json.encode(entry)
         bodies.update(also or {})
         if bodies:
             self._documents.put_many(bodies)
+            with self._lock:
+                if self._entries is not None:
+                    self._entries |= _summarise(bodies.items())
+
+
+def _summarise(documents: Iterable[tuple[str, bytes]]) -> dict[str, CachedStep]:
+    """Return the entries among the documents, without their inputs: these may be large."""
+    return {
+        key: replace(entry, before=StepInputs(text=entry.before.text, parts=_NO_PARTS))
+        for key, body in documents
+        if ":" not in key and (entry := _decode(body)) is not None
+    }
 
 
 def _decode(body: bytes) -> CachedStep | None:

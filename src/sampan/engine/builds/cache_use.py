@@ -1,4 +1,4 @@
-"""Disk use of the build cache, and its pruning: `system df`, `builder prune`, the bound on size.
+"""Disk use of the build cache, and its pruning: `system df`, `builder prune`, the bounds.
 
 A record is a finished step (regular), the directory of a cache mount (exec.cachemount), or the last
 copy of a client's directory (source.local):
@@ -14,29 +14,30 @@ made on the way only (no name, no container, nothing built on them) go with the 
 
 import shutil
 from collections import Counter
-from collections.abc import Iterable, Sequence
-from contextlib import suppress
+from collections.abc import Sequence
+from math import inf
 from pathlib import Path
 
-from msgspec import Struct, field
+from msgspec import Struct
 
 from sampan.builder.cache.mounts import CacheFolder, CacheMounts
 from sampan.builder.cache.records import BuildCache, CachedStep
 from sampan.builder.files.context_copies import ContextCopies
 from sampan.engine.builds.prune_wish import PruneWish
 from sampan.engine.events import EventLog
-from sampan.engine.images.layers import list_chain_ids
-from sampan.engine.images.remove import Garbage
 from sampan.engine.images.users import ImageUsers
 from sampan.errors import NotFound
 from sampan.lib.go import gotime
 from sampan.oci.digest import Digest
-from sampan.store.disk import measure_allocated
+from sampan.store.gc import GarbageCollector
+from sampan.store.image_uses import LAYER
 from sampan.store.images import Image
 from sampan.store.storage import StoreUser
 from sampan.wire.filters import Filters
 
 REGULAR, CACHE_MOUNT, LOCAL = "regular", "exec.cachemount", "source.local"
+MOST_STEPS = 5000
+_TRIMMED_STEPS = 500  # so many more go when the limit is passed
 
 
 class CacheRecord(Struct, frozen=True, kw_only=True):
@@ -72,15 +73,14 @@ class BuildCacheUse(StoreUser, kw_only=True):
     mounts: CacheMounts
     copies: ContextCopies
     users: ImageUsers
-    garbage: Garbage
+    garbage: GarbageCollector
     events: EventLog
     root: Path
-    _layers: dict[str, int] = field(default_factory=dict)  # sizes by chain id
 
-    async def records(self) -> list[CacheRecord]:
-        """Return all records, the most recently used first."""
-        contained = self._select_in_containers(await self.workers.run(self.images.list))
-        steps = await self.workers.run(self._list_steps, contained)
+    async def records(self, wish: PruneWish | None = None) -> list[CacheRecord]:
+        """Return the records, last used first; perhaps only those that matter to `wish`."""
+        everything = PruneWish(everything=True)
+        steps = await self.workers.run(self._list_steps, self.users.list_used(), wish or everything)
         mounts, copies = await self.mounts.list(), await self.copies.list()
         found = [
             *steps,
@@ -92,29 +92,36 @@ class BuildCacheUse(StoreUser, kw_only=True):
     async def prune(self, wish: PruneWish) -> PrunedCache:
         """Remove the records that `wish` selects, and publish an event. Raises InvalidFilter."""
         wish.filters.check_keys(_FILTERS)
-        records = await self.records()
-        free_bytes = shutil.disk_usage(self.root).free
-        chosen = choose(records, wish, now_ns=gotime.now_ns(), free_bytes=free_bytes)
-        removed = await self._remove(chosen)
-        await self.workers.run(self.cache.tidy)
-        if removed:
-            await self.workers.run(self.garbage.collect)
+        removed = await self._remove(await self._choose(wish))
         pruned = PrunedCache(tuple(removed))
         self.events.publish("builder", "prune", "", {"reclaimed": str(pruned.freed_bytes)})
         return pruned
 
     async def collect(self, wish: PruneWish) -> PrunedCache:
         """Prune, but do nothing and publish no event if no record is selected."""
-        free_bytes = shutil.disk_usage(self.root).free
-        if not choose(await self.records(), wish, now_ns=gotime.now_ns(), free_bytes=free_bytes):
-            return PrunedCache()
-        return await self.prune(wish)
+        return await self.prune(wish) if await self._choose(wish) else PrunedCache()
+
+    async def trim(self) -> int:
+        """Forget the least recently used steps if there are too many; return how many."""
+        entries = await self.workers.run(self.cache.entries)
+        if len(entries) <= MOST_STEPS:
+            return 0
+        keys = sorted(entries, key=lambda key: entries[key].used_ns)[: _TRIMMED_STEPS - MOST_STEPS]
+        return len(await self.workers.run(self._forget, keys, self.users.list_used()))
+
+    def list_images(self) -> set[str]:
+        """Return the images of all cached steps. Blocks."""
+        return {entry.image for entry in self.cache.entries().values()}
+
+    async def _choose(self, wish: PruneWish) -> list[CacheRecord]:
+        records, free_bytes = await self.records(wish), shutil.disk_usage(self.root).free
+        return choose(records, wish, now_ns=gotime.now_ns(), free_bytes=free_bytes)
 
     async def _remove(self, chosen: Sequence[CacheRecord]) -> list[CacheRecord]:
         """Remove the chosen steps, mounts and context copies; return the removed records."""
-        contained = self._select_in_containers(await self.workers.run(self.images.list))
-        steps = [record for record in chosen if record.kind == REGULAR]
-        removed = await self.workers.run(self._forget, steps, contained)
+        keys = [record.id for record in chosen if record.kind == REGULAR]
+        gone = await self.workers.run(self._forget, keys, self.users.list_used()) if keys else ()
+        removed = [record for record in chosen if record.id in gone]
         for record in chosen:
             if record.kind == CACHE_MOUNT and await self.mounts.remove([record.id]):
                 removed.append(record)
@@ -122,21 +129,22 @@ class BuildCacheUse(StoreUser, kw_only=True):
                 removed.append(record)
         return removed
 
-    def _select_in_containers(self, images: Iterable[Image]) -> frozenset[str]:
-        """Return the ids of the images that containers use. Call it on the event loop."""
-        return frozenset(image.id for image in images if self.users.users_of(image.id))
-
     # --- in a worker ------------------------------------------------------------------------
 
-    def _list_steps(self, contained: frozenset[str]) -> list[CacheRecord]:
-        """Describe the cached steps; `contained` has the images that containers use."""
+    def _list_steps(self, contained: set[str], wish: PruneWish) -> list[CacheRecord]:
+        """Describe the steps that matter to `wish`; `contained` has the images of containers."""
         entries = self.cache.entries()
-        images = {image.id: image for image in self.images.list()}
-        kept = self._find_kept(images, contained)
-        shared = {chain for one in kept for chain in list_chain_ids(images[one].spec)}
+        is_by_age = wish.unused_for_ns and not wish.has_sizes
+        until_ns = gotime.now_ns() - wish.unused_for_ns if is_by_age else inf
+        old = {entry.image for entry in entries.values() if entry.used_ns <= until_ns}
+        shared = self.images.uses.map_shared(old, contained)
+        if gone := old.difference(shared):
+            self.cache.forget(key for key, entry in entries.items() if entry.image in gone)
+        wanted = [key for key in shared if wish.everything or not shared[key]]
+        if not wanted:
+            return []
+        images = {image.id: image for image in self.images.get_many(wanted)}
         makers = {entry.image: key for key, entry in entries.items()}
-        chains = {image.chain_id for image in images.values()}
-        self._layers = {chain: size for chain, size in self._layers.items() if chain in chains}
         found = []
         for key, entry in entries.items():
             image = images.get(entry.image)
@@ -150,7 +158,7 @@ class BuildCacheUse(StoreUser, kw_only=True):
                     description=entry.before.text or _get_command(image),
                     parents=(parent,) if parent is not None else (),
                     in_use=self.cache.in_use(entry),
-                    shared=image.id in kept or image.chain_id in shared,
+                    shared=shared[image.id],
                     size_bytes=self._measure_layer(image),
                     created_ns=entry.created_ns,
                     used_ns=entry.used_ns,
@@ -159,50 +167,16 @@ class BuildCacheUse(StoreUser, kw_only=True):
             )
         return found
 
-    def _find_kept(
-        self, images: dict[Digest, Image], contained: frozenset[str]
-    ) -> frozenset[Digest]:
-        """Return the ids of the user's images and of all their ancestors."""
-        results = self.cache.results()
-        kept: set[Digest] = set()
-        for image in images.values():
-            following: Image | None = image if self._is_users(image, results, contained) else None
-            while following is not None and following.id not in kept:
-                kept.add(following.id)
-                parent = following.parent
-                following = images.get(parent) if parent is not None else None
-        return frozenset(kept)
-
-    def _is_users(self, image: Image, results: frozenset[str], contained: frozenset[str]) -> bool:
-        """Return whether an image is the user's: named, pulled, a result, or in a container."""
-        is_kept = (
-            not image.built_here
-            or image.id in results
-            or image.tagged_ns > 0
-            or self.images.tops.of_image(image.id) is not None
-        )
-        return (
-            (is_kept and image.tagged_ns >= 0)
-            or image.id in contained
-            or bool(self.images.references(image.id))
-        )
-
     def _measure_layer(self, image: Image) -> int:
         """Return the bytes on disk of the step's own layer, unpacked and as a blob."""
         history = image.spec.history
         if image.chain_id is None or not history or history[-1].empty_layer:
             return 0
-        if image.chain_id not in self._layers:
-            size_bytes = measure_allocated(self.content.path(image.layers[-1].digest))
-            with suppress(NotFound):
-                size_bytes += measure_allocated(self.snapshots.upper(image.chain_id).parent)
-            self._layers[image.chain_id] = size_bytes
-        return self._layers[image.chain_id]
+        return sum(map(self.measure_part, (image.layers[-1].digest, LAYER + image.chain_id)))
 
-    def _forget(self, steps: Sequence[CacheRecord], contained: frozenset[str]) -> list[CacheRecord]:
-        """Remove cached steps and the images that only they need; return the removed records."""
+    def _forget(self, keys: Sequence[str], contained: set[str]) -> set[str]:
+        """Remove cached steps, and free what only they need; return the removed keys."""
         makers = Counter(entry.image for entry in self.cache.entries().values())
-        results = self.cache.results()
 
         def drop(entry: CachedStep) -> None:
             """Remove the entry's image and its ancestors, as far as nobody needs them."""
@@ -213,12 +187,16 @@ class BuildCacheUse(StoreUser, kw_only=True):
                     image = self.images.get(identifier)
                 except NotFound:
                     return
-                if self._is_users(image, results, contained) or self.images.children(image.id):
+                is_users = image.id in contained or self.images.uses.is_owned(image.id)
+                if is_users or self.images.has_children(image.id):
                     return
                 self.images.remove(image.id)
                 identifier = image.parent
 
-        return [record for record in steps if self.cache.forget_unused(record.id, drop)]
+        gone = {key for key in keys if self.cache.forget_unused(key, drop)}
+        self.cache.tidy()
+        self.garbage.collect(only_released=True)
+        return gone
 
 
 def choose(

@@ -16,9 +16,13 @@ class PruneWish(Struct, frozen=True, kw_only=True):
     max_used_bytes: int = 0
     min_free_bytes: int = 0
 
+    @property
+    def has_sizes(self) -> bool:
+        return bool(self.reserved_bytes or self.max_used_bytes or self.min_free_bytes)
+
     def kept_bytes(self, total_bytes: int, free_bytes: int) -> int:
         """Return the size to which the cache is to shrink; 0 if all matching records are to go."""
-        if not (self.reserved_bytes or self.max_used_bytes or self.min_free_bytes):
+        if not self.has_sizes:
             return 0
         kept = self.max_used_bytes
         missing = self.min_free_bytes - free_bytes

@@ -290,10 +290,17 @@ class ContainerRegistry:
 
     def using_image(self, image_id: str) -> Containers:
         """Return the containers that were made from the image or mount it."""
+        found = self._map_image_users().get(image_id, ())
+        return sorted((self._records[one] for one in found), key=_CREATED)
+
+    def list_images(self) -> set[str]:
+        """Return the ids of the images that containers were made from or mount."""
+        return set(self._map_image_users())
+
+    def _map_image_users(self) -> dict[str, set[ContainerId]]:
         if self._image_users is None:
             self._image_users = {}
             for one in self._records.values():
                 for image in {one.image_id, *(point.image_id for point in one.mounts)} - {""}:
                     self._image_users.setdefault(image, set()).add(one.id)
-        found = self._image_users.get(image_id, ())
-        return sorted((self._records[one] for one in found), key=_CREATED)
+        return self._image_users

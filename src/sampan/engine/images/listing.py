@@ -6,7 +6,6 @@ sizes of all that are here. A `reference` filter also narrows the names shown. N
 """
 
 import re
-from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import lru_cache
 
@@ -16,13 +15,13 @@ from msgspec.structs import replace
 
 from sampan.engine.images.layers import list_chain_ids, measure_layer
 from sampan.engine.images.platforms import PlatformViews
-from sampan.engine.images.steps import BuildSteps
 from sampan.engine.images.users import ImageUsers
 from sampan.errors import InvalidArgument
 from sampan.lib.globbing import STAR, Matcher, match_parts
 from sampan.lib.go import gotime
-from sampan.oci.digest import ChainId, Digest
+from sampan.oci.digest import Digest
 from sampan.oci.reference import DEFAULT_DOMAIN, Reference
+from sampan.store.image_uses import LAYER
 from sampan.store.images import Image, ImageStore, NamedImage
 from sampan.store.storage import StoreUser
 from sampan.wire.filters import Filters
@@ -46,7 +45,6 @@ class ListedImage(Struct, frozen=True):
 
 class ImageListing(StoreUser, kw_only=True):
     platforms: PlatformViews
-    steps: BuildSteps
     users: ImageUsers
 
     async def list(
@@ -93,39 +91,33 @@ class ImageListing(StoreUser, kw_only=True):
     def _list(self, all_: bool, filters: Filters) -> tuple[Summaries, Shown]:
         """Return the matching images' summaries and records; `all_` adds intermediate ones."""
         keep = compile_filters(self.images, filters)
-        everything = self.images.list()
         names = self.images.all_references(), self.images.all_digests()
-        companions = self.images.tops.companions()
-        inner = {image.parent for image in everything if image.parent}
-        if not all_:
-            inner |= self.steps.among(image for image in everything if image.id not in inner)
+        if filters.get("reference") or not filters.boolean("dangling", default=True):
+            found = self.images.get_many({*names[0], *names[1]})
+        elif all_:
+            found = self.images.list()
+        else:
+            found = self.images.get_many(self.images.uses.list_listed())
+        companions, others = self.images.tops.companions(), self.images.tops.others()
         named = [
-            shown
-            for image in everything
+            replace(shown, others=self.images.get_many(others[image.id]))
+            if image.id in others
+            else shown
+            for image in found
             if image.id not in companions
             and keep(image)
             and (shown := _select_names(image, *names, filters)) is not None
-            and (all_ or shown.tags or shown.digests or image.id not in inner)
-        ]
-        others = self.images.tops.others()
-        by_id = {image.id: image for image in everything} if others else {}
-        named = [
-            replace(item, others=[by_id[one] for one in others[item.image.id] if one in by_id])
-            if item.image.id in others
-            else item
-            for item in named
+            and (all_ or shown.tags or shown.digests or not self.images.has_children(image.id))
         ]
         return [summarise(item) for item in named], named
 
     def _measure_shared(self, images: Iterable[Image]) -> dict[Digest, int]:
         """Return for each image the bytes of its layers that other images have too."""
-        users: Counter[ChainId] = Counter()
-        for image in self.images.list():
-            users.update(set(list_chain_ids(image.spec)))
-        sizes = {chain: measure_layer(self.snapshots, chain) for chain, n in users.items() if n > 1}
+        chains = {image.id: list_chain_ids(image.spec) for image in images}
+        users = self.images.uses.count(LAYER + one for own in chains.values() for one in own)
         return {
-            image.id: sum(sizes.get(chain, 0) for chain in set(list_chain_ids(image.spec)))
-            for image in images
+            key: sum(measure_layer(self.snapshots, c) for c in own if users.get(LAYER + c, 0) > 1)
+            for key, own in chains.items()
         }
 
 

@@ -1,14 +1,15 @@
 """POST /images/prune: nameless images that nothing uses, or all that no container uses.
 
-Steps of builds stay as long as the build cache has them: `builder prune` is for these.
+Some images stay although no container has them: see spared.py. One that only the trash needs is
+removed like any other, and the trash keeps a copy.
 """
 
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 
 from sampan.engine.images.events import ImageEvents
 from sampan.engine.images.listing import compile_filters
 from sampan.engine.images.remove import ImageRemover, RemovalReport
-from sampan.engine.images.steps import BuildSteps
+from sampan.engine.images.spared import SparedImages
 from sampan.engine.images.users import ImageUsers
 from sampan.errors import Conflict, NotFound
 from sampan.lib.ids import short
@@ -23,11 +24,9 @@ AT_ONCE = 32  # images in one commit: it must fit into the log's reserve, as in 
 
 class ImagePruner(StoreUser, kw_only=True):
     remover: ImageRemover
-    steps: BuildSteps
+    spared: SparedImages
     users: ImageUsers
     events: ImageEvents
-    list_kept: Callable[[], set[str]] = set  # the images that rollbacks need
-    list_needed: Callable[[], set[str]] = set  # by containers in the trash; blocks
 
     async def prune(self, filters: Filters | None = None) -> ImagesPruned:
         """Remove the matching images that nothing uses; pass over those with conflicts."""
@@ -36,18 +35,17 @@ class ImagePruner(StoreUser, kw_only=True):
         dangling = filters.boolean("dangling", default=True)
         keep = compile_filters(self.images, filters)
         total = RemovalReport()
-        cached = await self.workers.run(lambda: self.steps.cached(self.images.list()))
-        needed = await self._list_needed(filters)
+        spared = await self.spared.list_all()
         before = -1
         while before < len(total.records):  # images that others stood on come after these
             before = len(total.records)
             companions = await self.workers.run(self.images.tops.companions)  # go with another one
-            passed_over = self.list_kept().union(companions, cached, needed)
+            passed_over = spared | companions
             images = await self.workers.run(self.images.list)
             chosen = [one for one in images if one.id not in passed_over and keep(one)]
             for first in range(0, len(chosen), AT_ONCE):
                 await self._clear(chosen[first : first + AT_ONCE], total, dangling=dangling)
-        await self.remover.collect()
+        await self.workers.run(self.remover.garbage.collect, None)
         self.events.pruned(total.freed_bytes)
         return ImagesPruned(ImagesDeleted=total.records or None, SpaceReclaimed=total.freed_bytes)
 
@@ -56,11 +54,8 @@ class ImagePruner(StoreUser, kw_only=True):
         filters.check_keys(FILTERS)
         keep = compile_filters(self.images, filters)
         images = await self.workers.run(self.images.list)
-        passed_over = self.list_kept().union(
-            await self.workers.run(self.images.tops.companions),
-            await self.workers.run(self.steps.cached, images),
-            await self._list_needed(filters),
-        )
+        passed_over = await self.spared.list_all()
+        passed_over |= await self.workers.run(self.images.tops.companions)
         unused = [
             one
             for one in images
@@ -82,12 +77,6 @@ class ImagePruner(StoreUser, kw_only=True):
             going -= parents
         return sorted(names) + sorted(short(key) for key in going if not tags[key])
 
-    async def _list_needed(self, filters: Filters) -> set[str]:
-        """Return the images that stay for the trash; none if Compose prunes its own rebuilds."""
-        if any(one.startswith("com.docker.compose.project=") for one in filters.get("label")):
-            return set()
-        return await self.workers.run(self.list_needed)
-
     async def _clear(
         self, images: Sequence[Image], total: RemovalReport, *, dangling: bool
     ) -> None:
@@ -103,7 +92,7 @@ class ImagePruner(StoreUser, kw_only=True):
         if dangling and any(reference.tag is not None for reference in references):
             return []
         if not references:
-            return [] if self.images.children(image.id) else [image.id]
+            return [] if self.images.has_children(image.id) else [image.id]
         return [str(reference) for reference in references]
 
     async def _remove(self, name: str, total: RemovalReport) -> None:

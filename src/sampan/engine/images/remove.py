@@ -11,7 +11,8 @@ time: the rules look at all images and names.
 """
 
 import asyncio
-from collections.abc import Iterable, Sequence
+from collections.abc import AsyncIterator, Iterable, Sequence
+from contextlib import asynccontextmanager
 from typing import Protocol
 
 from msgspec import Struct, field
@@ -30,15 +31,22 @@ from sampan.oci.reference import (
     parse_reference,
 )
 from sampan.store.image_clearing import Cleared
+from sampan.store.image_uses import LAYER
 from sampan.store.images import Image
 from sampan.store.storage import StoreUser
 from sampan.wire.images import DeleteItem
 
 
 class Garbage(Protocol):
-    """Asked after removals to free what nothing refers to; blocking."""
+    """Asked around removals to free what nothing refers to; blocking."""
 
-    def collect(self) -> object: ...
+    def keep_needed(self, images: Sequence[Digest]) -> None:
+        """Keep those of the images that the trash needs, before a prune removes them."""
+        ...
+
+    def collect(self, deleted: Sequence[str] | None) -> None:
+        """Free the space of the images that `rmi` deleted; with None, after a prune, all."""
+        ...
 
 
 class ReferenceInUse(Conflict):
@@ -91,16 +99,23 @@ class ImageRemover(StoreUser, kw_only=True):
         """
         if not platforms:
             removal = await self.remove_quietly(name, force=force, no_prune=no_prune)
-            await self.collect()
-            return removal.records
-        removal = RemovalReport()
-        async with self._lock:
-            for platform in platforms:  # all or none, as far as their names go
-                await self.workers.run(self.images.resolve, name, platform)
-            for platform in platforms:
-                await self._remove_platform(name, platform, removal, force=force)
-        await self.collect()
+        else:
+            removal = RemovalReport()
+            async with self._removing():
+                for platform in platforms:  # all or none, as far as their names go
+                    await self.workers.run(self.images.resolve, name, platform)
+                for platform in platforms:
+                    await self._remove_platform(name, platform, removal, force=force)
+        deleted = [one.Deleted for one in removal.records if one.Deleted]
+        await self.workers.run(self.garbage.collect, deleted)
         return removal.records
+
+    @asynccontextmanager
+    async def _removing(self) -> AsyncIterator[None]:
+        """Hold the lock of removals, with the parts of the newest images counted."""
+        async with self._lock:
+            await self.workers.run(self.images.uses.release)
+            yield
 
     async def _remove_platform(
         self, name: str, platform: Platform, removal: RemovalReport, *, force: bool
@@ -120,7 +135,7 @@ class ImageRemover(StoreUser, kw_only=True):
         """Remove a name or image, leaving the freeing of space to a later `collect`."""
         if not name:
             raise InvalidArgument("image name cannot be blank")
-        async with self._lock:
+        async with self._removing():
             return await self._remove(name, force=force, no_prune=no_prune)
 
     async def clear(
@@ -144,23 +159,11 @@ class ImageRemover(StoreUser, kw_only=True):
         self, images: Sequence[Image], *, untagged: bool
     ) -> list[tuple[Cleared, ReleasedLayers]]:
         """Remove images in bulk; return each one's outcome and the layers that it freed."""
-        done = self.images.clear(images, untagged=untagged)
-        if not any(cleared.is_removed for cleared in done):
-            return [(cleared, ReleasedLayers()) for cleared in done]
-        tree = self.images.layer_tree()
-        told = []
-        for image, cleared in reversed(list(zip(images, done, strict=False))):
-            released = ReleasedLayers()
-            if cleared.is_removed:
-                diff_ids = image.spec.rootfs.diff_ids
-                released = self._measure_released(image, tree.count_shared(diff_ids))
-                tree.add(diff_ids)  # it was still there when those before it went
-            told.append((cleared, released))
-        return told[::-1]
-
-    async def collect(self) -> None:
-        """Run the garbage collector, which frees unreferenced blobs and snapshots."""
-        await self.workers.run(self.garbage.collect)
+        going = [one.id for one in images if not (untagged and self.images.references(one.id))]
+        self.garbage.keep_needed(going)
+        done = list(zip(images, self.images.clear(images, untagged=untagged), strict=False))
+        layers = self._measure_released([image for image, one in done if one.is_removed])
+        return [(one, layers.get(image.id, ReleasedLayers())) for image, one in done]
 
     async def _remove(self, name: str, *, force: bool, no_prune: bool) -> RemovalReport:
         found = await self.workers.run(self.images.resolve_named, name)
@@ -241,12 +244,19 @@ class ImageRemover(StoreUser, kw_only=True):
     def _forget_image(self, image: Image) -> ReleasedLayers:
         """Delete the image's record, and return the layers that only it used."""
         self.images.remove(image.id)
-        return self._measure_released(image, self.images.count_shared_layers(image.spec))
+        return self._measure_released([image])[image.id]
 
-    def _measure_released(self, image: Image, shared: int) -> ReleasedLayers:
-        """Return an image's layers above the `shared` lowest ones, with their size."""
-        chains = list_chain_ids(image.spec)[shared:][::-1]
-        return ReleasedLayers(chains, sum(measure_layer(self.snapshots, one) for one in chains))
+    def _measure_released(self, removed: Sequence[Image]) -> dict[Digest, ReleasedLayers]:
+        """Return the layers that no image has any more, each with the last one that had it."""
+        found, seen = {}, set[ChainId]()
+        for image in reversed(removed):
+            own = [one for one in reversed(list_chain_ids(image.spec)) if one not in seen]
+            used = self.images.uses.count(LAYER + one for one in own)
+            chains = [one for one in own if LAYER + one not in used]
+            size_bytes = sum(measure_layer(self.snapshots, one) for one in chains)
+            found[image.id] = ReleasedLayers(chains, size_bytes)
+            seen.update(own)
+        return found
 
     def _is_name(self, text: str) -> bool:
         """Return whether the text is an image's name; names win over id prefixes."""
@@ -284,7 +294,7 @@ class ImageRemover(StoreUser, kw_only=True):
                 raise ReferenceInUse(name=name, container_id=user.container_id, image=image.id)
 
     async def _check_children(self, image: Image) -> None:
-        if await self.workers.run(self.images.children, image.id):
+        if await self.workers.run(self.images.has_children, image.id):
             raise ImageInUse(image=image.id, hard=True, reason="image has dependent child images")
 
     def _check_containers(self, image: Digest, *, hard_only: bool) -> None:

@@ -213,8 +213,8 @@ class Saver(StoreUser, kw_only=True):
         if reference.tag is None and reference.digest is None:
             tagged = [
                 (named, other)
-                for image in self.images.list()
-                for other in self.images.references(image.id)
+                for others in self.images.all_references().values()
+                for other in others
                 if other.name == reference.name and (named := self.images.find_named(other))
             ]
             if tagged:

@@ -17,3 +17,7 @@ class ImageUsers(Protocol):
     """Asked by removal, prune and listing, on the event loop; answers from memory."""
 
     def users_of(self, image: Digest) -> Sequence[ImageUser]: ...
+
+    def list_used(self) -> set[str]:
+        """Return the ids of the images that any container uses."""
+        ...

@@ -12,7 +12,9 @@ from msgspec import Struct
 from sampan.errors import NotFound
 from sampan.rpc.jobs import JobInfo, JobRun
 from sampan.store.metadata import Documents
+from sampan.wire import codec
 from sampan.wire.buildkit.protobuf import Message, decode, encode, message, text
+from sampan.wire.containers import CreateRequest
 
 HISTORIES_KEPT = 1000  # of removed jobs: each `compose run` of a job leaves one
 
@@ -35,6 +37,17 @@ class JobStore(Struct, frozen=True):
     def load(self) -> list[JobRecord]:
         keys = self.documents.identifiers("job/")
         return [decode(JobRecord, self.documents.get(key)) for key in keys]
+
+    def list_images(self) -> list[str]:
+        """Return the names of the images that the jobs run or mount."""
+        specs = [one.job.spec.container_spec for one in self.load() if one.job.spec]
+        requests = [codec.decode(spec, CreateRequest) for spec in specs]
+        mounts = [
+            mount for one in requests if one.HostConfig for mount in one.HostConfig.Mounts or ()
+        ]
+        return [one.Image for one in requests] + [
+            one.Source for one in mounts if one.Type == "image"
+        ]
 
     def save(self, record: JobRecord) -> None:
         bodies = {f"job/{record.job.id}": encode(record)}

@@ -78,15 +78,17 @@ class ProjectHistories(ContainerVerb, kw_only=True):
                 await self.workers.run(self.documents.put, project, msgspec.json.encode(changes))
                 self._changes[project] = changes
 
-    def list_images(self) -> set[str]:
-        """Return the images that a rollback may need."""
-        return {
-            image
-            for changes in self._changes.values()
-            for change in changes
+    def map_images(self) -> dict[str, int]:
+        """Map the images that a rollback may need to how many changes ago they were replaced."""
+        found = [
+            (ago, image)
+            for project, noted in self._changes.items()
+            for changes in (self.list_changes(project), noted[-1:])
+            for ago, change in enumerate(reversed(changes))
             for replaced in change.Replaced
             for image in replaced.Images
-        }
+        ]
+        return {image: ago for ago, image in sorted(found, reverse=True)}
 
     def _is_replaced(self, identifier: str) -> bool:
         found = self.registry.find(identifier)

@@ -15,9 +15,11 @@ from sampan.lib.units import parse_size_bytes
 
 CONTAINER, VOLUME, NETWORK = "container", "volume", "network"
 MOST_OF_A_KIND = 1000  # each entry costs the daemon's start a little
+REPLACED = "replaced"  # the client of what made way for a restoration; `undo` passes over it
 
 _LOCAL_GAP_NS = 120 * NANOS  # `compose down` waits for containers between its removals
 _REMOTE_GAP_NS = 15 * NANOS
+_BURST_GAP_NS = 2 * NANOS
 _LEAST_RESERVE_BYTES, _MOST_RESERVE_BYTES = 256 << 20, 5 << 30
 _PASSING_LABELS = frozenset({TASK_LABEL, BACKUP_TRIAL})
 
@@ -87,6 +89,7 @@ def list_last_command(entries: Sequence[TrashEntry]) -> list[TrashEntry]:
 
     `entries` are sorted, oldest first; so is the result.
     """
+    entries = [entry for entry in entries if entry.client != REPLACED]
     found = list(entries[-1:])
     for entry in reversed(entries[:-1]):
         gap_ns = _LOCAL_GAP_NS if found[0].client.startswith("pid:") else _REMOTE_GAP_NS
@@ -97,25 +100,49 @@ def list_last_command(entries: Sequence[TrashEntry]) -> list[TrashEntry]:
     return found[::-1]
 
 
+def list_last_burst(entries: Sequence[TrashEntry]) -> list[TrashEntry]:
+    """Return the last command's entries that went in one go, newest first.
+
+    A client that stays, pausing or creating between its removals, thus has no endless command.
+    """
+    found: list[TrashEntry] = []
+    since_ns = 0
+    for entry in reversed(list_last_command(entries)):
+        if found and entry.removed_ns < max(since_ns, found[-1].removed_ns - _BURST_GAP_NS):
+            break
+        found.append(entry)
+        since_ns = max(since_ns, entry.created_ns)
+    return found
+
+
 def list_surplus(
-    entries: Sequence[TrashEntry], sizes: Mapping[str, int], *, since_ns: int, max_bytes: int
+    entries: Sequence[TrashEntry],
+    sizes: Mapping[str, int],
+    images: Mapping[str, Mapping[str, int]],
+    *,
+    since_ns: int,
+    max_bytes: int,
 ) -> list[TrashEntry]:
     """Return the entries that were removed before `since_ns`, or that exceed the limits.
 
-    Only age counts for the last command's entries, and for one that alone exceeds `max_bytes`.
+    `sizes` are the entries' own, `images` those of the parts of their pruned images. Its own size
+    doesn't cost an entry its place if it's of the last burst or alone exceeds `max_bytes`.
     """
-    spared = {entry.id for entry in list_last_command(entries)}
+    spared = {entry.id for entry in list_last_burst(entries)}
     counts: Counter[tuple[str, bool]] = Counter()
-    surplus, total_bytes = [], 0
+    surplus, counted, total_bytes = [], set[str](), 0
     for entry in reversed(entries):
-        size_bytes = sizes.get(entry.id, 0)
+        size_bytes, parts = sizes.get(entry.id, 0), images.get(entry.id, {})
+        if size_bytes > max_bytes - (total_bytes if entry.id in spared else 0):
+            size_bytes = 0
+        size_bytes += sum(parts[part] for part in parts.keys() - counted)
         counts[entry.kind, entry.anonymous] += 1
         is_over = counts[entry.kind, entry.anonymous] > MOST_OF_A_KIND
-        if not is_over and 0 < size_bytes <= max_bytes:
-            total_bytes += size_bytes
-            is_over = total_bytes > max_bytes
-        if entry.removed_ns < since_ns or (is_over and entry.id not in spared):
+        if is_over or entry.removed_ns < since_ns or 0 < size_bytes > max_bytes - total_bytes:
             surplus.append(entry)
+        else:
+            total_bytes += size_bytes
+            counted.update(parts)
     return surplus
 
 

@@ -3,6 +3,7 @@
     documents of kind "trash"      an entry, and the record of the removed object
     containers/<id>, its snapshot  stay where they are
     volumes/.trash/<entry id>      a volume's directory, with its snapshots
+    a container's pruned image     see store/pruned_images.py and sweeper.py
 
 An entry is written before its object's removal is committed, and deleted after its restoration is.
 So the object's own record decides: after a crash `settle` drops the entries of objects that exist.
@@ -16,6 +17,7 @@ import asyncio
 import logging
 import os
 import threading
+import time
 from collections.abc import AsyncIterator, Container, Iterable, Iterator, Mapping, Sequence
 from contextlib import asynccontextmanager, contextmanager, suppress
 from operator import attrgetter
@@ -24,6 +26,7 @@ from typing import Any, Protocol
 
 import msgspec
 from msgspec import field
+from msgspec.structs import replace
 
 from sampan.engine.trash import rules
 from sampan.engine.trash.rules import CONTAINER, VOLUME, TrashEntry, TrashLimits
@@ -33,6 +36,7 @@ from sampan.lib.concurrency.workers import Workers
 from sampan.lib.go import gotime
 from sampan.lib.log import fields
 from sampan.lib.structs import Collaborator
+from sampan.lib.units import human_size
 from sampan.store.disk import measure_allocated
 from sampan.store.metadata import Documents
 from sampan.store.snapshots import Snapshotter
@@ -42,12 +46,20 @@ from sampan.volumes.store import VolumeStore
 log = logging.getLogger(__name__)
 
 _AT_ONCE = 16  # entries in one commit: it must fit into the log's reserve (lib/sqlitespare.py)
+_LEAST_STEP_NS = 10 * gotime.NANOS
 _SPARE_INODES = 50  # one in so many stays free
 
 
 class _Document(msgspec.Struct, frozen=True):
     entry: TrashEntry
     record: msgspec.Raw
+
+
+def _encode(records: Mapping[TrashEntry, bytes]) -> dict[str, bytes]:
+    return {
+        entry.id: msgspec.json.encode(_Document(entry, msgspec.Raw(record)))
+        for entry, record in records.items()
+    }
 
 
 class Trash(Collaborator, kw_only=True):
@@ -58,11 +70,15 @@ class Trash(Collaborator, kw_only=True):
     limits: TrashLimits
     workers: Workers
     grown: asyncio.Event = field(default_factory=asyncio.Event)  # for the sweeper, who clears it
+    # by entry, the sizes of the parts that only its pruned images use; the sweeper replaces it
+    image_parts: Mapping[str, Mapping[str, int]] = field(default_factory=dict)
+    _booted_ns: int = 0  # the machine's start, by the clock that the entries' times are of
+    _following: threading.Lock = field(default_factory=threading.Lock)
     _lock: threading.Lock = field(default_factory=threading.Lock)  # never held over I/O
     _entries: dict[str, TrashEntry] = field(default_factory=dict)
     _sizes: dict[str, int] = field(default_factory=dict)
     _taken: set[str] = field(default_factory=set)
-    _arriving: set[str] = field(default_factory=set)
+    _arriving: dict[str, TrashEntry] = field(default_factory=dict)
 
     def settle(self, containers: Container[str], volumes: VolumeStore) -> None:
         """Load the entries, and finish or undo what a crash interrupted. At start."""
@@ -77,6 +93,25 @@ class Trash(Collaborator, kw_only=True):
         for folder in list(self.folder.iterdir()) if self.folder.exists() else ():
             if folder.name not in self._entries:
                 attempt(remove_folder, folder, what="delete a volume of the trash")
+        self.follow_clock()
+
+    def follow_clock(self) -> None:
+        """Keep the entries' ages when the time of day has stepped; leave none in the future."""
+        with self._following:
+            now_ns = gotime.now_ns()
+            booted_ns = now_ns - time.clock_gettime_ns(time.CLOCK_BOOTTIME)
+            if abs(booted_ns - self._booted_ns) < _LEAST_STEP_NS:
+                return
+            step_ns, self._booted_ns = self._booted_ns and booted_ns - self._booted_ns, booted_ns
+            stale = [one for one in self.list_entries() if step_ns or one.removed_ns > now_ns]
+            with self.taking(stale) as mine, suppress(SampanError):  # a full disk
+                moved = [
+                    replace(one, removed_ns=min(one.removed_ns + step_ns, now_ns + at))
+                    for at, one in enumerate(mine, -len(mine))
+                ]
+                self._entries.update({one.id: one for one in moved})
+                if moved:
+                    self.documents.put_many(_encode({one: self.read_record(one) for one in moved}))
 
     def _has_files(self, entry: TrashEntry) -> bool:
         if entry.kind == CONTAINER:
@@ -97,7 +132,13 @@ class Trash(Collaborator, kw_only=True):
     def claimed(self) -> set[str]:
         """Return the ids of all entries, also of arriving ones: their snapshots must stay."""
         with self._lock:
-            return self._arriving.union(self._entries)
+            return {*self._arriving, *self._entries}
+
+    def list_images(self) -> set[str]:
+        """Return the images of all entries, also of arriving and taken ones."""
+        with self._lock:
+            entries = [*self._arriving.values(), *self._entries.values()]
+        return {image for entry in entries for image in entry.images}
 
     def locate(self, entry: TrashEntry) -> Path:
         """Return the place of a removed volume's directory."""
@@ -117,7 +158,7 @@ class Trash(Collaborator, kw_only=True):
             return
         kept.update(entry.id for entry in records)
         with self._lock:
-            self._arriving |= kept
+            self._arriving.update((entry.id, entry) for entry in records)
         try:
             yield kept
         except Exception:  # a cancellation leaves the outcome to `settle`
@@ -128,18 +169,16 @@ class Trash(Collaborator, kw_only=True):
     async def _conclude(self, entries: Sequence[TrashEntry], kept: set[str]) -> None:
         with self._lock:
             self._entries.update((entry.id, entry) for entry in entries if entry.id in kept)
-            self._arriving.difference_update(entry.id for entry in entries)
+            for entry in entries:
+                self._arriving.pop(entry.id, None)
         self.grown.set()
         if unused := [entry for entry in entries if entry.id not in kept]:
             await self.workers.run(attempt, self._withdraw, unused, what="withdraw entries")
 
     def _put(self, records: Mapping[TrashEntry, bytes]) -> bool:
         """Write entries; return False if the disk has no room for a trash."""
-        bodies = {
-            entry.id: msgspec.json.encode(_Document(entry, msgspec.Raw(record)))
-            for entry, record in records.items()
-        }
-        first = next(iter(records))
+        self.follow_clock()
+        bodies, first = _encode(records), next(iter(records))
         with suppress(SampanError):  # a full disk mustn't keep anybody from removing things
             if self.measure_room_bytes() > 0:
                 if first.kind == CONTAINER and len(bodies) == 1:  # synced with its removal
@@ -203,8 +242,18 @@ class Trash(Collaborator, kw_only=True):
 
     # --- space ------------------------------------------------------------------------------------
 
-    def measure(self, entries: Iterable[TrashEntry]) -> dict[str, int]:
-        """Return the disk space of entries by id. Each is measured once."""
+    def measure(self, entries: Sequence[TrashEntry]) -> dict[str, int]:
+        """Return by id the space that deleting the entries frees; an image counts with its last."""
+        sizes, images = self.measure_own(entries), self.image_parts
+        counted = {part for key in images.keys() - sizes if self.find(key) for part in images[key]}
+        for entry in sorted(entries, key=attrgetter("removed_ns"), reverse=True):
+            parts = images.get(entry.id, {})
+            sizes[entry.id] += sum(parts[part] for part in parts.keys() - counted)
+            counted.update(parts)
+        return sizes
+
+    def measure_own(self, entries: Iterable[TrashEntry]) -> dict[str, int]:
+        """Return the disk space of entries by id, without images. Each is measured once."""
         sizes = {}
         for entry in entries:
             size_bytes = self._sizes.get(entry.id)
@@ -228,6 +277,18 @@ class Trash(Collaborator, kw_only=True):
         """Return the sizes that are known already. Doesn't block."""
         with self._lock:
             return dict(self._sizes)
+
+    def count_image_bytes(self) -> int:
+        """Return the space of the pruned images, as last measured. Doesn't block."""
+        return sum({p: n for parts in self.image_parts.values() for p, n in parts.items()}.values())
+
+    def summarise(self) -> str:
+        """Describe the trash in one line, as far as it is measured: this is for `info`."""
+        sizes, count = self.list_measured(), len(self._entries)
+        used = human_size(sum(sizes.values()) + self.count_image_bytes())
+        used = f"{'at least ' * (len(sizes) < count)}{used}"
+        limit = human_size(self.measure_max_bytes())
+        return f"{used} (entries: {count}, max: {limit})" if self.limits.keep_ns else "off"
 
     def measure_max_bytes(self) -> int:
         disk = os.statvfs(self.folder.parent)

@@ -3,27 +3,32 @@
 The kernel doesn't tell when a container is about to fill the disk. So the free space is polled
 while the trash holds anything: the more often, the less there is. One large allocation outruns
 that, so the engine also looks before it begins what needs room (`ensure_room`).
+
+The image of a container in the trash is a user's image until a prune removes it. From then on it is
+the trash's: it is restored with any of its containers, and deleted with the last.
 """
 
 import asyncio
 import logging
+import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from math import inf
 
 from msgspec import field
 
 from sampan.engine.trash import rules
+from sampan.engine.trash.rules import TrashEntry
 from sampan.engine.trash.store import Trash
 from sampan.errors import SampanError
-from sampan.lib.concurrency.workers import Workers
 from sampan.lib.go import gotime
 from sampan.lib.log import fields
-from sampan.lib.structs import Collaborator
+from sampan.oci.digest import Digest
 from sampan.store.gc import GarbageCollector
-from sampan.store.images import ImageStore
-from sampan.store.trees.members import is_full
+from sampan.store.image_uses import LAYER
+from sampan.store.storage import StoreUser
+from sampan.store.trees.members import NoSpace, is_full
 
 log = logging.getLogger(__name__)
 
@@ -32,11 +37,10 @@ _SHORTEST_PAUSE_S, _LONGEST_PAUSE_S = 0.1, 30.0
 _CALM_S = 2.0  # between a removal and measuring it
 
 
-class TrashSweeper(Collaborator, kw_only=True):
+class TrashSweeper(StoreUser, kw_only=True):
     trash: Trash
-    images: ImageStore
     garbage: GarbageCollector
-    workers: Workers
+    _images_lock: threading.Lock = field(default_factory=threading.Lock)  # of the pruned ones
     _changed: asyncio.Event = field(default_factory=asyncio.Event)
     _looking: asyncio.Lock = field(default_factory=asyncio.Lock)
     _looked_s: float = 0.0
@@ -61,14 +65,23 @@ class TrashSweeper(Collaborator, kw_only=True):
         return None
 
     def delete_surplus(self) -> None:
+        self.trash.follow_clock()
+        self.review_images()
         entries = self.trash.list_entries()
         surplus = rules.list_surplus(
             entries,
-            self.trash.measure(entries),
+            self.trash.measure_own(entries),
+            self.trash.image_parts,
             since_ns=gotime.now_ns() - self.trash.limits.keep_ns,
             max_bytes=self.trash.measure_max_bytes(),
         )
-        self.trash.delete(surplus, "limits")
+        self.delete(surplus, "limits")
+
+    def delete(self, entries: Sequence[TrashEntry], why: str) -> None:
+        """Delete entries, and the pruned images that only they needed. Blocks."""
+        self.trash.delete(entries, why)
+        if any(entry.images for entry in entries):
+            self.review_images()
 
     async def keep_room(self) -> None:
         """Delete entries whenever the disk gets full, until cancelled."""
@@ -111,26 +124,76 @@ class TrashSweeper(Collaborator, kw_only=True):
             return room_bytes
 
     def make_room(self) -> int:
-        """Delete oversized entries, then the oldest, until the disk has room; return the room."""
+        """Delete entries until the disk has room; return the room.
+
+        Oversized entries and those with a pruned image go first, then the others; oldest first.
+        """
+        self.trash.follow_clock()
         if (room_bytes := self.trash.measure_room_bytes()) > 0:
             return room_bytes
         sizes, max_bytes = self.trash.list_measured(), self.trash.measure_max_bytes()
-        entries = self.trash.list_entries()
-        for entry in sorted(entries, key=lambda one: sizes.get(one.id, 0) <= max_bytes):
-            self.trash.delete([entry], "disk full")
+        first = {key for key in sizes if sizes[key] > max_bytes}.union(self.trash.image_parts)
+        for entry in sorted(self.trash.list_entries(), key=lambda one: one.id not in first):
+            self.delete([entry], "disk full")
             if (room_bytes := self.trash.measure_room_bytes()) > 0:
                 break
         return room_bytes
 
-    def list_needed_images(self) -> set[str]:
-        """Return the images of the containers in the trash, which prunes keep. Blocks."""
-        self.make_room()
-        return {image for entry in self.trash.list_entries() for image in entry.images}
+    # --- images: all of this blocks ---------------------------------------------------------------
 
-    def collect(self) -> None:
-        """Delete the containers whose image was removed, then collect garbage. Blocks."""
-        if entries := self.trash.list_entries():
-            present = self.images.identifiers()
-            lost = [one for one in entries if any(image not in present for image in one.images)]
-            self.trash.delete(lost, "image removed")
-        self.garbage.collect()
+    def keep_needed(self, images: Sequence[Digest]) -> None:
+        """Copy those of the images that containers in the trash need, before a prune."""
+        with self._images_lock, suppress(NoSpace):
+            needed = self.trash.list_images()
+            others = self.images.tops.others() if needed else {}
+            for image in images:
+                if not needed.isdisjoint([image, *others.get(image, ())]):
+                    self.images.pruned.keep(image, others.get(image, ()))
+
+    def restore_images(self, entry: TrashEntry) -> None:
+        """Bring back the images of a container that a prune has removed."""
+        with self._images_lock, self.leases.hold() as lease:
+            for key, pruned in self.images.pruned.read_all().items():
+                if not pruned.identifiers.isdisjoint(entry.images):
+                    for part in pruned.parts:
+                        lease.add_content(Digest(part))
+                        lease.add_snapshot(part.removeprefix(LAYER))
+                    self.images.pruned.restore(pruned)
+                    self.images.pruned.forget([key])
+
+    def review_images(self) -> None:
+        """Delete the pruned images that no entry needs, and measure the others."""
+        with self._images_lock:
+            pruned, needed = self.images.pruned.read_all(), self.trash.list_images()
+            spare = [key for key, one in pruned.items() if needed.isdisjoint(one.identifiers)]
+            self.images.pruned.forget(spare)
+        if spare:
+            self.garbage.collect(only_released=True)
+        sizes: dict[str, dict[str, int]] = {}
+        for one in pruned.values():
+            own = one.parts.difference(self.images.uses.count(one.parts))
+            measured = {part: self.measure_part(part) for part in own}
+            sizes |= dict.fromkeys(one.identifiers, measured)
+        self.trash.image_parts = {
+            entry.id: {p: n for image in entry.images for p, n in sizes.get(image, {}).items()}
+            for entry in self.trash.list_entries()
+            if not sizes.keys().isdisjoint(entry.images)
+        }
+
+    def collect(self, deleted: Sequence[str] | None) -> None:
+        """Delete the containers whose image is gone, then free space: see `remove.Garbage`."""
+        with self._images_lock:
+            self.images.pruned.forget(deleted or ())
+            needed = self.trash.list_images()
+            gone = needed - self.images.uses.count(needed).keys()
+            gone.difference_update(
+                *(one.identifiers for one in self.images.pruned.read_all().values())
+            )
+        lost = [one for one in self.trash.list_entries() if not gone.isdisjoint(one.images)]
+        self.delete(lost, "image removed")
+        self.garbage.collect(only_released=deleted is not None)
+        if deleted is None:  # a script looks at the disk next
+            self.delete_surplus()
+            self.make_room()
+        elif self.trash.image_parts:  # they may have shared layers with the deleted images
+            self.delete_surplus()

@@ -2,12 +2,13 @@
 
 Networks come back first, then volumes, then containers; each has its own commit point, so a
 restoration that was interrupted is finished by asking again. All names are checked beforehand.
-A container comes back stopped, and brings along the volumes and networks that it lacks.
+A container comes back stopped, and brings along the image, volumes and networks that it lacks.
 """
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import ExitStack
+from operator import attrgetter
 from pathlib import Path
 
 import msgspec
@@ -20,24 +21,31 @@ from sampan.engine.containers.record import Container
 from sampan.engine.containers.verb import ContainerVerb
 from sampan.engine.networks import LocalNetworks
 from sampan.engine.trash import rules
+from sampan.engine.trash.namesakes import Namesakes
 from sampan.engine.trash.rules import CONTAINER, NETWORK, VOLUME, TrashEntry
 from sampan.engine.trash.store import Trash
+from sampan.engine.trash.sweeper import TrashSweeper
 from sampan.engine.volumes import Volumes
 from sampan.errors import Conflict, InvalidArgument, NotFound
 from sampan.lib.go import gotime
 from sampan.lib.ids import short
+from sampan.lib.labels import COMPOSE
 from sampan.network.model import LocalNetwork
 from sampan.volumes.model import LocalVolume
+from sampan.wire.filters import Filters
+from sampan.wire.networks import NetworkView
 from sampan.wire.trash import TrashItem, TrashReport
 
 _ORDER = (NETWORK, VOLUME, CONTAINER)
+_PROJECT = f"{COMPOSE}project"
 
 
 class NameTakenAgain(Conflict):
     def __init__(self, entry: TrashEntry, name: str) -> None:
         super().__init__(
             f"nothing was restored: there is another {entry.kind} named {name}",
-            hint=f"choose a new name: sampan trash restore {short(entry.id)} --as NAME",
+            hint="add --replace to move that one aside, or choose a new name: "
+            f"sampan trash restore {short(entry.id)} --as NAME",
         )
 
 
@@ -45,6 +53,10 @@ class TrashVerbs(ContainerVerb, kw_only=True):
     trash: Trash
     volumes: Volumes
     networks: LocalNetworks
+    list_all_networks: Callable[[Filters], Awaitable[Sequence[NetworkView]]]  # a swarm's, too
+    namesakes: Namesakes
+    sweeper: TrashSweeper
+    scrub: Callable[[], bool]  # the database; blocks
     _restoring: asyncio.Lock = field(default_factory=asyncio.Lock)
 
     async def settle(self) -> None:
@@ -54,7 +66,7 @@ class TrashVerbs(ContainerVerb, kw_only=True):
             entry
             for entry in self.trash.list_entries()
             if entry.kind == NETWORK and entry.name in present
-            if present[entry.name] == _describe_use(await self._read_network(entry))
+            if present[entry.name] == _describe_use(await self._read(entry))
         ]
         await self.workers.run(self.trash.forget, stale)
 
@@ -63,11 +75,13 @@ class TrashVerbs(ContainerVerb, kw_only=True):
         return await self.workers.run(self._describe, self.trash.list_entries()[::-1])
 
     def _describe(self, entries: Sequence[TrashEntry]) -> TrashReport:
+        self.sweeper.review_images()
         sizes, max_bytes = self.trash.measure(entries), self.trash.measure_max_bytes()
+        own = self.trash.measure_own(entries)
         warnings = [
             f"{entry.kind} {entry.name} is larger than the trash: it stays until space is needed"
             for entry in entries
-            if sizes[entry.id] > max_bytes
+            if own[entry.id] > max_bytes
         ]
         return TrashReport(Items=[_view(one, sizes[one.id]) for one in entries], Warnings=warnings)
 
@@ -75,23 +89,44 @@ class TrashVerbs(ContainerVerb, kw_only=True):
         """Delete the named entries for good, or all. Raises NotFound."""
         entries = [self._get(text) for text in texts] or self.trash.list_entries()
         report = await self.workers.run(self._describe, entries)
-        await self.workers.run(self.trash.delete, entries, "emptied")
-        return TrashReport(Items=report.Items)
+        await self.workers.run(self.sweeper.delete, entries, "emptied")
+        warning = "the database's log may still have the settings of removed containers: try again"
+        is_scrubbed = await self.workers.run(self.scrub)
+        return TrashReport(Items=report.Items, Warnings=[] if is_scrubbed else [warning])
 
-    async def undo(self) -> TrashReport:
-        """Restore all that the last command removed. Raises NotFound and NameTakenAgain."""
+    async def undo(self, *, replacing: bool = False) -> TrashReport:
+        """Restore all that the last command removed. Raises NotFound and NameTakenAgain.
+
+        Namesakes are moved aside if `replacing`, and after Compose's `down -v` and `up`.
+        """
         async with self._restoring:
             if not (entries := rules.list_last_command(self.trash.list_entries())):
                 why = "is empty" if self.trash.limits.keep_ns else "is turned off"
+                why = "has only replaced containers" if self.trash.claimed() else why
                 raise NotFound(f"nothing to undo: the trash {why}")
-            return await self._restore(entries, "")
+            replacing = replacing or await self._is_up_again(entries)
+            return await self._restore(entries, "", replacing=replacing)
 
-    async def restore(self, texts: Sequence[str], new_name: str) -> TrashReport:
+    async def restore(
+        self, texts: Sequence[str], new_name: str, *, replacing: bool = False
+    ) -> TrashReport:
         """Restore the named entries; a single one may get a new name."""
-        if not texts or (new_name and len(texts) > 1):
-            raise InvalidArgument("name one entry of the trash, or several without a new name")
+        if not texts or (new_name and (replacing or len(texts) > 1)):
+            raise InvalidArgument("name entries of the trash: with --as one, and no --replace")
         async with self._restoring:
-            return await self._restore([self._get(text) for text in texts], new_name)
+            return await self._restore(list(map(self._get, texts)), new_name, replacing=replacing)
+
+    async def _is_up_again(self, entries: Sequence[TrashEntry]) -> bool:
+        """Return whether volumes were removed, and only their Compose project has taken names."""
+        for entry in entries:
+            if (labels := await self._find_namesake(entry, entry.name)) is not None:
+                was = await self._read(entry)
+                project = (was.own_labels if isinstance(was, Container) else was.labels).get(
+                    _PROJECT
+                )
+                if not project or project != labels.get(_PROJECT):
+                    return False
+        return any(entry.kind == VOLUME for entry in entries)
 
     def _get(self, text: str) -> TrashEntry:
         """Return the newest entry of this name, or the one whose id begins so."""
@@ -105,44 +140,53 @@ class TrashVerbs(ContainerVerb, kw_only=True):
             raise InvalidArgument(f"{text} is ambiguous", hint=f"use an id: {choices}")
         return found[0]
 
-    async def _restore(self, asked: Sequence[TrashEntry], new_name: str) -> TrashReport:
+    async def _restore(
+        self, asked: Sequence[TrashEntry], new_name: str, *, replacing: bool
+    ) -> TrashReport:
         # of namesakes that one client removed, the newest
         asked = list({(entry.kind, entry.name): entry for entry in asked}.values())
         names = {entry.id: new_name or entry.name for entry in asked}
         report = TrashReport(Items=[], Warnings=[])
         with ExitStack() as held:
             entries = held.enter_context(self.trash.taking(asked))
-            for entry in entries:
-                await self._check_free(entry, names[entry.id])
+            taken = [e for e in entries if await self._find_namesake(e, names[e.id]) is not None]
+            if taken and not replacing:
+                raise NameTakenAgain(taken[0], names[taken[0].id])
             for entry in [one for one in entries if one.kind == CONTAINER]:
                 lacking = await self._list_lacking(entry, entries)
                 entries = [*entries, *held.enter_context(self.trash.taking(lacking))]
-            for entry in sorted(entries, key=lambda one: (_ORDER.index(one.kind), one.created_ns)):
-                name = names.get(entry.id, entry.name)
-                report.Warnings.extend(await self._restore_entry(entry, name))
-                report.Items.append(_view(msgspec.structs.replace(entry, name=name), 0))
+            entries.sort(key=lambda one: (_ORDER.index(one.kind), one.created_ns))
+            async with self.namesakes.moving_aside(taken, report.Warnings):
+                for entry in entries:
+                    name = names.get(entry.id, entry.name)
+                    report.Warnings.extend(await self._restore_entry(entry, name))
+                    report.Items.append(_view(replace(entry, name=name), 0))
+        report.Running.extend(
+            one.name for one in self.registry.list() if one.id in names and one.state.running
+        )
         return report
 
-    async def _check_free(self, entry: TrashEntry, name: str) -> None:
+    async def _find_namesake(self, entry: TrashEntry, name: str) -> Mapping[str, str] | None:
+        """Return the labels of the object that keeps an entry from having a name, if any."""
         if entry.kind == CONTAINER:
-            is_taken = self.registry.is_taken(check_name(name))
-        elif entry.kind == VOLUME:
-            is_taken = await self.workers.run(self.volumes.store.find, name) is not None
-        else:  # a network has no data: one that was made alike will do
-            other = await self._find_network(name)
-            was = await self._read_network(entry)
-            is_taken = other is not None and _describe_use(other) != _describe_use(was)
-        if is_taken:
-            raise NameTakenAgain(entry, name)
+            if not self.registry.is_taken(check_name(name)):
+                return None
+            return found.own_labels if (found := self.registry.find(f"/{name}")) else {}
+        if entry.kind == VOLUME:
+            volume = await self.workers.run(self.volumes.store.find, name)
+            return volume.labels if volume else None
+        if (other := await self._find_network(name)) is None:
+            return {} if await self._has_network(name) else None
+        # a network has no data: one that was made alike will do
+        is_alike = _describe_use(other) == _describe_use(await self._read(entry))
+        return None if is_alike else other.labels
 
     async def _list_lacking(
         self, entry: TrashEntry, coming: Sequence[TrashEntry]
     ) -> list[TrashEntry]:
         """Return the entries of a container's volumes and networks that don't exist."""
         container = record.decode(await self.workers.run(self.trash.read_record, entry))
-        lacking = {
-            (NETWORK, one) for one in container.networks if not await self._find_network(one)
-        }
+        lacking = {(NETWORK, one) for one in container.networks if not await self._has_network(one)}
         for name in _list_volumes(container):
             if await self.workers.run(self.volumes.store.find, name) is None:
                 lacking.add((VOLUME, name))
@@ -153,15 +197,14 @@ class TrashVerbs(ContainerVerb, kw_only=True):
 
     async def _restore_entry(self, entry: TrashEntry, name: str) -> list[str]:
         """Bring one object back and delete its entry; return warnings."""
-        body = await self.workers.run(self.trash.read_record, entry)
-        warnings: list[str] = []
-        if entry.kind == CONTAINER:
-            return await self._restore_container(entry, record.decode(body), check_name(name))
-        if entry.kind == VOLUME:
-            volume = msgspec.json.decode(body, type=LocalVolume, dec_hook=lambda _, one: Path(one))
-            await self.volumes.adopt(replace(volume, name=name), self.trash.locate(entry))
-        elif await self._find_network(name) is None:
-            warnings += await self.networks.recreate(await self._read_network(entry), name)
+        was, warnings = await self._read(entry), list[str]()
+        if isinstance(was, Container):
+            await self.workers.run(self.sweeper.restore_images, entry)
+            return await self._restore_container(entry, was, check_name(name))
+        if isinstance(was, LocalVolume):
+            await self.volumes.adopt(replace(was, name=name), self.trash.locate(entry))
+        elif not await self._has_network(name):
+            warnings += await self.networks.recreate(was, name)
         await self.workers.run(self.trash.forget, [entry])
         return warnings
 
@@ -207,13 +250,20 @@ class TrashVerbs(ContainerVerb, kw_only=True):
     async def _find_network(self, name: str) -> LocalNetwork | None:
         return next((one for one in await self.networks.service.list() if one.name == name), None)
 
-    async def _read_network(self, entry: TrashEntry) -> LocalNetwork:
+    async def _has_network(self, name: str) -> bool:
+        return any(one.Name == name for one in await self.list_all_networks(Filters()))
+
+    async def _read(self, entry: TrashEntry) -> Container | LocalVolume | LocalNetwork:
         body = await self.workers.run(self.trash.read_record, entry)
-        return msgspec.json.decode(body, type=LocalNetwork)
+        if entry.kind == VOLUME:
+            return msgspec.json.decode(body, type=LocalVolume, dec_hook=lambda _, one: Path(one))
+        if entry.kind == NETWORK:
+            return msgspec.json.decode(body, type=LocalNetwork)
+        return record.decode(body)
 
 
-def _describe_use(network: LocalNetwork) -> tuple[object, ...]:
-    return network.driver, network.internal, network.labels, network.options
+def _describe_use(network: object) -> tuple[object, ...]:
+    return attrgetter("driver", "internal", "labels", "options")(network)
 
 
 def _list_volumes(container: Container) -> list[str]:

@@ -33,4 +33,6 @@ class DiskUsageRouter:
         if call.answers < recent.SINCE:
             return call.reply_plain(found)
         since = compute_totals(found, verbose=call.flag("verbose"))
+        for kind in kinds - {"build-cache"}:  # on the disk, but not for a prune to reclaim
+            since[f"{kind.title()}Usage"]["TotalSize"] += await self._usage.measure_trash(kind)
         return call.reply_plain({**found, **since} if call.answers == recent.SINCE else since)

@@ -11,10 +11,14 @@ def make_trash_routes(trash: TrashVerbs, preview: PrunePreview) -> list[EngineRo
         kinds, whole = call.texts("type"), call.flag("all-images")
         return await preview.list_names(kinds, call.filters(), all_images=whole)
 
+    async def restore(call: EngineCall) -> object:
+        names, replacing = call.texts("name"), call.flag("replace")
+        return await trash.restore(names, call.text("as"), replacing=replacing)
+
     return [
         answer("GET /trash", lambda _: trash.describe()),
-        answer("POST /trash/undo", lambda _: trash.undo()),
-        answer("POST /trash/restore", lambda c: trash.restore(c.texts("name"), c.text("as"))),
+        answer("POST /trash/undo", lambda call: trash.undo(replacing=call.flag("replace"))),
+        answer("POST /trash/restore", restore),
         answer("POST /trash/empty", lambda call: trash.empty(call.texts("name"))),
         # no option of the prunes: an engine that ignored it would remove things
         answer("GET /system/prunable", list_prunable),

@@ -5,8 +5,9 @@ import subprocess
 import time
 
 from bench.reliability.undo import describe_tree, fill_tree
+from integration.clocks.stepped import SteppedClock
 from integration.engine.scenes import SLEEPER, refuse, write_project
-from integration.harness import BUSYBOX
+from integration.harness import BUSYBOX, Engine
 from integration.killing import check_whole, wait_until
 from integration.small_disk import MIB, engine_on_small_disk
 
@@ -79,6 +80,105 @@ def test_a_name_that_was_taken_again_needs_a_new_one(engine):
     assert (data.parents[1] / "old/_data/content").read_text() == "xxx"
 
 
+def test_undo_after_a_new_up_brings_the_old_data_back_and_keeps_the_new(engine, tmp_path):
+    service = SLEEPER | {"volumes": ["db:/db", "/anonymous"], "stop_grace_period": "0s"}
+    compose = write_project(tmp_path, {"a": service}, volumes={"db": {}})
+    make_volume(engine, "older")
+    engine.docker("volume", "rm", "older")
+    write = ("exec", "p-a-1", "sh", "-c")
+    engine.sampan(*compose, "up", "-d")
+    engine.docker(*write, "echo old | tee /db/rows /anonymous/rows /rows")
+    engine.sampan(*compose, "down", "-v")
+    engine.sampan(*compose, "up", "-d")
+    engine.docker(*write, "echo new > /db/rows")
+    engine.start_idle("passing", "--rm", "-v", "p_db:/db")
+    assert "passing is in the way" in refuse(engine.sampan, "undo")
+    engine.docker("rm", "-f", "passing")
+    engine.start_idle("reader", "--stop-timeout", "0", "-v", "p_db:/db")
+    said = engine.sampan("undo").stderr
+    assert "volume p_db-before-undo" in said
+    assert "stopped" not in said
+    assert engine.docker(*write, "cat /db/rows /anonymous/rows /rows").stdout == "old\n" * 3
+    assert engine.docker("exec", "reader", "cat", "/db/rows").stdout == "old\n"
+    assert engine.run_script("cat /db/rows", "-v", "p_db-before-undo:/db").stdout == "new\n"
+    assert engine.call("GET", "/volumes/p_db-before-undo")["Labels"] is None
+    assert engine.sampan("undo").stdout == "Restored volume older\n"
+
+
+def test_replace_moves_any_namesake_aside_and_tells_of_a_failed_start(engine, tmp_path):
+    for size_bytes in (1, 2, 3):
+        make_volume(engine, "data", size_bytes)
+        engine.docker("volume", "rm", "data")
+    data = make_volume(engine, "data", 4)
+    engine.sampan("trash", "restore", "--replace", "data")
+    (tmp_path / "conf").touch()
+    bind = f"type=bind,src={tmp_path}/conf,dst=/conf"
+    engine.start_idle("user", "--stop-timeout", "0", "-v", "data:/d", "--mount", bind)
+    (tmp_path / "conf").unlink()
+    assert "user doesn't start" in refuse(engine.sampan, "undo", "--replace")
+    sizes = {one.parts[-3]: one.stat().st_size for one in data.parents[1].glob("d*/_data/content")}
+    assert sizes == {"data": 2, "data-before-undo": 4, "data-before-undo-2": 3}
+
+
+def test_emptying_leaves_no_secret_in_the_database(engine):
+    for size_bytes in (10, 9000):  # within a page, and in pages of its own
+        engine.docker("run", "-e", f"KEY={'x' * size_bytes}s3cr3t", BUSYBOX, "true")
+    engine.docker("container", "prune", "-f")
+    files = list(engine.home.glob("data/sampan.db*"))
+    assert any(b"s3cr3t" in one.read_bytes() for one in files)
+    assert engine.sampan("trash", "empty", "-f").stderr == ""
+    assert not any(b"s3cr3t" in one.read_bytes() for one in files)
+    assert (engine.home / "data/sampan.db-wal").stat().st_blocks * 512 >= 4 * MIB  # its reserve
+
+
+def test_run_rm_ends_after_its_anonymous_volume(engine):
+    engine.run_script("cd /v; seq 3000 | xargs touch", "-v", "/v")
+    assert not list(engine.home.glob("data/volumes/*/_data"))
+
+
+def test_prunes_spare_the_image_of_a_job(engine):
+    engine.sampan("job", "create", "--schedule", "@yearly", "nightly", BUSYBOX, "true")
+    engine.restart()
+    assert "untagged" not in engine.docker("system", "prune", "-af").stdout
+    assert engine.call("GET", "/system/df")["Images"][0]["Containers"] == 1
+    engine.sampan("job", "rm", "nightly")
+
+
+def test_df_counts_the_snapshots_of_a_volume(engine):
+    make_volume(engine, "data", MIB)
+    engine.sampan("volume", "snapshot", "data")
+    assert engine.call("GET", "/system/df")["Volumes"][0]["UsageData"]["Size"] >= 2 * MIB
+
+
+def test_the_trash_keeps_ages_and_order_when_the_clock_is_wrong():
+    engine = Engine()
+    clock = SteppedClock(engine.home)
+    engine.program = clock.program
+
+    def remove(name):
+        make_volume(engine, f"v{name}")
+        engine.sampan("volume", "rm", f"v{name}")
+        engine.call("POST", "/images/prune")  # applies the limits
+        return [one[-1] for one in list_trash(engine)]
+
+    with engine.running(busybox=False):
+        remove("a")
+        clock.set_ahead(30 * 86400)
+        assert remove("b") == ["b", "a"]
+        clock.set_ahead(-30 * 86400)
+        assert remove("c") == ["c", "b", "a"]
+        clock.set_ahead(30 * 86400)
+        remove("d")
+        engine.stop()
+        clock.set_ahead(0)
+        engine.start()
+        assert remove("e") == ["e", "d", "c", "b", "a"]
+        engine.stop()
+        clock.set_ahead(73 * 3600)
+        engine.start()
+        assert remove("f") == ["f"]
+
+
 def test_a_container_brings_its_network_and_volume_along(engine):
     engine.docker("network", "create", "net")
     engine.docker("create", "--name", "web", "--network", "net", "-v", "data:/d", BUSYBOX, "true")
@@ -105,10 +205,15 @@ def test_passing_things_and_refused_removals_leave_no_entry(engine):
     assert list_trash(engine) == []
 
 
-def test_prunes_keep_the_image_and_rmi_deletes_it_with_its_containers(engine):
+def test_a_pruned_image_comes_back_and_rmi_deletes_it_with_its_containers(engine):
+    before = engine.docker("inspect", BUSYBOX).stdout
     engine.docker("create", "--name", "web", BUSYBOX, "true")
-    engine.docker("system", "prune", "-af")
+    assert f"untagged: {BUSYBOX}" in engine.docker("system", "prune", "-af").stdout
+    engine.restart()
+    check_whole(engine)
+    assert engine.docker("images", "-aq").stdout == ""
     engine.sampan("undo")
+    assert engine.docker("inspect", BUSYBOX).stdout == before
     engine.docker("start", "-a", "web")
     engine.docker("rm", "web")
     assert "Deleted: " in engine.docker("rmi", BUSYBOX).stdout
@@ -129,10 +234,11 @@ def test_a_dry_run_lists_what_the_prune_then_removes(engine):
     assert engine.sampan("image", "prune", "--dry-run").stdout == "Would remove no images\n"
     listed = engine.sampan("system", "prune", "-af", "--volumes", "--dry-run").stdout.splitlines()
     names = [line for line in listed if line and not line.startswith("Would remove")]
-    assert names == ["web", "net", volume, "spare:latest", parent[7:19]]
+    assert names == ["web", "net", volume, BUSYBOX, "spare:latest", parent[7:19]]
     assert list_trash(engine) == []
     assert "untagged: spare:latest" in engine.sampan("system", "prune", "-af", "--volumes").stdout
     assert list_trash(engine) == [f"volume {volume}", "network net", "container web"]
+    engine.sampan("trash", "restore", "web")  # with busybox
 
 
 def test_the_trash_keeps_its_size_and_gives_way_on_a_full_disk():

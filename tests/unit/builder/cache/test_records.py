@@ -125,8 +125,8 @@ async def test_tidying_drops_what_leads_nowhere(cache, images, database, record)
     documents = Documents(database, "buildcache")
     documents.put("f" * 64, b"sha256:of an older version")
     images.remove(made.id)
-    assert cache.tidy() == 1
-    assert cache.results() == frozenset()
+    cache.tidy()
+    assert len(cache.entries()) == 1
     assert len(documents.all()) == 3  # the other entry and its two places
 
 

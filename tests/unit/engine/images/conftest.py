@@ -7,7 +7,7 @@ class Garbage:
     def __init__(self):
         self.collected = 0
 
-    def collect(self):
+    def collect(self, **_options):
         self.collected += 1
 
 

@@ -147,6 +147,7 @@ def test_steps_of_builds_are_the_caches_own(engine):
     assert step.id not in [row.Id for row in listed(engine)]
     assert step.id in [row.Id for row in listed(engine, all_=True)]
     Documents(engine.database, "buildcache").put(f"result:{step.id}", b"{}")
+    engine.images.reclaim(step.id)  # as `BuildCache.keep_result` does
     assert step.id in [row.Id for row in listed(engine)]
 
 
@@ -170,6 +171,7 @@ def test_more_images_are_no_more_questions(engine, monkeypatch):
     monkeypatch.setattr(engine.database, "query", lambda *args: asked.append(1) or query(*args))
 
     def count_questions():
+        listed(engine)  # counts the new images
         asked.clear()
         listed(engine)
         return len(asked)

@@ -245,10 +245,9 @@ def test_prune_leaves_what_the_build_cache_has(engine):
     lost, step = add("lost"), add("step")
     result = engine.tag(add("result", step.id), "app")
     engine.images.untag(parse_reference("app"))
-    for image in (step, result):
-        engine.cache.put(image.id[-8:], b'{"image": "%b", "uses": 1}' % image.id.encode())
+    engine.spared.list_cached = lambda: [step.id, result.id]
     assert {each.Deleted for each in prune(engine).ImagesDeleted} == {lost.id, result.id}
-    engine.cache.remove(step.id[-8:])
+    engine.spared.list_cached = tuple
     assert [each.Deleted for each in prune(engine).ImagesDeleted] == [step.id]
 
 

@@ -7,10 +7,10 @@ from sampan.errors import InvalidArgument
 S = 10**9
 
 
-def entry(second, client, kind="volume"):
+def entry(second, client, kind="volume", created=0):
     name = str(second)
     return TrashEntry(
-        id=name, kind=kind, name=name, created_ns=0, removed_ns=second * S, client=client
+        id=name, kind=kind, name=name, created_ns=created * S, removed_ns=second * S, client=client
     )
 
 
@@ -25,15 +25,40 @@ def test_the_last_command_is_one_clients_removals_without_a_long_gap():
     assert rules.list_last_command([]) == []
 
 
+def list_surplus(entries, sizes, images=None, since_s=0):
+    sizes = dict(zip((one.id for one in entries), sizes, strict=True))
+    found = rules.list_surplus(entries, sizes, images or {}, since_ns=since_s * S, max_bytes=10)
+    return names(found)
+
+
 def test_the_oldest_are_surplus_but_not_the_last_commands_nor_an_oversized_one():
     entries = [entry(at, f"pid:{min(at, 4)}") for at in range(6)]
-    sizes = {"0": 99, "1": 99, "2": 1, "3": 0, "4": 6, "5": 6}
-    assert names(rules.list_surplus(entries, sizes, since_ns=S, max_bytes=10)) == [2, 0]
+    assert list_surplus(entries, [99, 99, 5, 0, 6, 6], since_s=1) == [2, 0]
+
+
+def test_a_client_that_stays_is_held_to_the_limits():
+    pausing = [entry(at, "pid:1") for at in range(0, 15, 3)]
+    assert list_surplus(pausing, [5] * 5) == [6, 3, 0]
+    creating = [entry(at, "pid:1", created=at) for at in range(5)]
+    assert list_surplus(creating, [5] * 5) == [2, 1, 0]
+    endless = [entry(at, "pid:1") for at in range(rules.MOST_OF_A_KIND + 1)]
+    assert list_surplus(endless, [0] * len(endless)) == [0]
+
+
+def test_pruned_images_count_once_and_are_never_spared():
+    entries = [entry(at, "pid:1", "container") for at in range(4)]
+    images = {"0": {"other": 4}, "1": {"base": 6, "own": 1}, "2": {"base": 6}, "3": {"huge": 11}}
+    assert list_surplus(entries, [0] * 4, images) == [3, 0]
+
+
+def test_undo_passes_over_what_made_way_for_it():
+    entries = [entry(0, "pid:1"), entry(1, rules.REPLACED)]
+    assert names(rules.list_last_command(entries)) == [0]
 
 
 def test_many_containers_push_out_no_volume():
     many = [entry(at, f"pid:{at}", "container") for at in range(1, rules.MOST_OF_A_KIND + 2)]
-    assert names(rules.list_surplus([entry(0, "x"), *many], {}, since_ns=0, max_bytes=1)) == [1]
+    assert names(rules.list_surplus([entry(0, "x"), *many], {}, {}, since_ns=0, max_bytes=1)) == [1]
 
 
 def test_only_a_clients_removals_of_lasting_objects_are_kept():

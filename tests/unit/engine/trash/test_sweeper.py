@@ -6,11 +6,12 @@ import pytest
 
 from sampan.engine.trash.sweeper import TrashSweeper
 from sampan.lib.concurrency.workers import Workers
+from sampan.store.storage import Stores
 
 
 @pytest.mark.parametrize(("needed", "left"), [(0, "abc"), (2, "c"), (4, "")])
 async def test_work_that_finds_the_disk_full_goes_on_while_the_trash_can_give_way(needed, left):
-    entries, disk = [Mock(id=name) for name in "abc"], Mock(free=0, taken=0)
+    entries, disk = [Mock(id=name, images=()) for name in "abc"], Mock(free=0, taken=0)
 
     def delete(chosen, _why):
         entries.remove(*chosen)
@@ -21,10 +22,11 @@ async def test_work_that_finds_the_disk_full_goes_on_while_the_trash_can_give_wa
         if disk.taken < needed:
             raise OSError(errno.ENOSPC, "full")
 
-    trash = Mock(delete=delete, list_entries=entries.copy, list_measured=dict)
+    trash = Mock(delete=delete, list_entries=entries.copy, list_measured=dict, image_parts={})
     trash.claimed = lambda: {one.id for one in entries}
     trash.measure_room_bytes, trash.measure_max_bytes = lambda: disk.free, lambda: 9
-    sweeper = TrashSweeper(trash=trash, images=None, garbage=None, workers=Workers())
+    stores = dict.fromkeys(Stores.__annotations__) | {"workers": Workers()}
+    sweeper = TrashSweeper(trash=trash, garbage=None, **stores)
     with nullcontext() if left else pytest.raises(OSError, match="full"):
         await sweeper.run_with_room(work)
     assert trash.claimed() == set(left)

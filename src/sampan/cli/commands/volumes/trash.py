@@ -11,7 +11,7 @@ from sampan.lib.units import human_size
 
 
 def ask_engine(context: Context, path: str, query: list[tuple[str, str]] | None = None) -> Any:
-    """Get a report of the trash, or post `query` for one; print its warnings, return its items."""
+    """Get a report of the trash, or post `query` for one; print its warnings, and return it."""
     try:
         found = context.client.get(path) if query is None else context.client.post(path, query)
     except SampanError as error:
@@ -20,24 +20,25 @@ def ask_engine(context: Context, path: str, query: list[tuple[str, str]] | None 
         raise
     for warning in found["Warnings"]:
         context.err(f"WARNING: {warning}\n")
-    return found["Items"]
+    return found
 
 
-def _print_restored(context: Context, items: list[dict[str, Any]]) -> int:
-    for item in items:
+def _restore(context: Context, flags: Flags, path: str, query: list[tuple[str, str]]) -> None:
+    found = ask_engine(context, path, [*query, ("replace", str(int(flags.on("replace"))))])
+    for item in found["Items"]:
         context.out(f"Restored {item['Type']} {item['Name']}\n")
-    if stopped := [item["Name"] for item in items if item["Type"] == "container"]:
+    names = [item["Name"] for item in found["Items"] if item["Type"] == "container"]
+    if stopped := [name for name in names if name not in found.get("Running", ())]:
         context.err(f"Containers come back stopped: sampan start {' '.join(stopped)}\n")
-    return 0
 
 
-def run_undo(context: Context, _flags: Flags, _arguments: list[str]) -> int:
-    return _print_restored(context, ask_engine(context, "/trash/undo", []))
+def run_undo(context: Context, flags: Flags, _arguments: list[str]) -> None:
+    _restore(context, flags, "/trash/undo", [])
 
 
-def run_trash_restore(context: Context, flags: Flags, names: list[str]) -> int:
+def run_trash_restore(context: Context, flags: Flags, names: list[str]) -> None:
     query = [*(("name", name) for name in names), ("as", flags.text("as"))]
-    return _print_restored(context, ask_engine(context, "/trash/restore", query))
+    _restore(context, flags, "/trash/restore", query)
 
 
 def run_trash_ls(context: Context, flags: Flags, _arguments: list[str]) -> None:
@@ -50,17 +51,18 @@ def run_trash_ls(context: Context, flags: Flags, _arguments: list[str]) -> None:
     }
     format_text = "{{.ID}}" if flags.on("quiet") else flags.text("format")
     listing = Listing("*formatter.trashContext", columns, tuple(columns))
-    context.out(listing.text(ask_engine(context, "/trash"), format_text))
+    context.out(listing.text(ask_engine(context, "/trash")["Items"], format_text))
 
 
 def run_trash_empty(context: Context, flags: Flags, names: list[str]) -> None:
     what = ", ".join(names) or "everything in the trash"
     if flags.on("force") or context.confirm(f"WARNING! This will delete {what} for good."):
-        items = ask_engine(context, "/trash/empty", [("name", name) for name in names])
+        items = ask_engine(context, "/trash/empty", [("name", name) for name in names])["Items"]
         context.out(f"Total reclaimed space: {human_size(sum(one['Size'] for one in items))}\n")
 
 
-UNDO = Command(run_undo, "")
+_REPLACE = Flag("--replace", "Move containers and volumes of the same names aside")
+UNDO = Command(run_undo, "[OPTIONS]", flags=(_REPLACE,))
 LS = Command(
     run_trash_ls,
     "[OPTIONS]",
@@ -72,7 +74,7 @@ LS = Command(
 RESTORE = Command(
     run_trash_restore,
     "[OPTIONS] NAME|ID [NAME|ID...]",
-    flags=(Flag("--as string", "Restore under this name"),),
+    flags=(Flag("--as string", "Restore under this name"), _REPLACE),
 )
 EMPTY = Command(
     run_trash_empty,

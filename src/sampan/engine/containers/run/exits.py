@@ -14,6 +14,7 @@ the removal itself is the commit: its exited state is shown but never written.
 """
 
 import logging
+from contextlib import ExitStack
 from functools import partial
 
 from sampan.engine.containers import record
@@ -66,9 +67,11 @@ class ExitHandler(ContainerVerb, kw_only=True):
                     await together(*ending)
             finally:
                 self.live.tell_exit(identifier, WaitOutcome(status.code))
-            if auto_remove:
-                self.eraser.tell(after)
-            with span("end.clean"):
+            with span("end.clean"), ExitStack() as cleaned:
+                if auto_remove and any(point.own for point in after.mounts):
+                    cleaned.callback(self.eraser.tell, after)  # `run --rm` waits for its volumes
+                elif auto_remove:
+                    self.eraser.tell(after)
                 await self.resources.release(before)
                 if task is not None and saved:
                     await run_shielded(task.delete, what="delete task")

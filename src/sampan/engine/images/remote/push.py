@@ -175,8 +175,8 @@ class Pusher(StoreUser, kw_only=True):
         """Return the tags to push, with their images. Raises NothingToPush, NoSuchTag."""
         found = [
             other
-            for image in self.images.list()
-            for other in self.images.references(image.id)
+            for others in self.images.all_references().values()
+            for other in others
             if other.name == reference.name
         ]
         if not found:

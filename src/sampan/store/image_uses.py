@@ -1,0 +1,151 @@
+"""Which layers and blobs the images use, counted in memory so that no command reads all images.
+
+A *part* is a blob, named by its digest, or an unpacked layer, named by `LAYER` and its chain id.
+Images and tops (tops.py) use parts. The first question reads them all; afterwards the database
+reports the changed rows, and only those are read again. All methods block and are thread-safe.
+
+An image is a *step* if a build made it only on the way: it was never tagged, no build ended with
+it (builder/cache/records.py notes those), and it isn't the commit of a container. All other images
+are *owned* by users, until they are removed and only images built on them keep their row.
+"""
+
+import sys
+import threading
+from collections import Counter
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager, suppress
+
+from msgspec import Struct
+
+from sampan.oci.digest import Digest, chain_ids
+from sampan.store.image_records import Image
+from sampan.store.image_rows import ImageRows, NoSuchImage
+from sampan.store.metadata import Database
+from sampan.store.tops import NAMED_TOPS, Tops
+
+LAYER = "layer "
+RESULT = "result:"  # begins the id of the build cache's note of a result
+
+_WATCHED = {
+    "images": ("id",),
+    "image_refs": ("image", "top"),
+    "image_digests": ("image", "digest"),
+    "image_members": ("image", "top"),
+}
+_FACTS = (
+    "SELECT EXISTS (SELECT 1 FROM image_refs WHERE image = ?1),"
+    " EXISTS (SELECT 1 FROM documents WHERE kind = 'buildcache' AND id = ?2)"
+)
+
+
+class _User(Struct, frozen=True, gc=False):
+    """An image or a top. An image's last part is its uppermost layer, if it has layers."""
+
+    parts: tuple[str, ...] = ()
+    is_owned: bool = False
+    is_listed: bool = False
+
+
+def list_parts(image: Image) -> tuple[str, ...]:
+    """Return the image's blobs, then its layers from the lowest on."""
+    blobs = [one.digest for one in (image.manifest, *image.layers) if one]
+    layers = [LAYER + chain for chain in chain_ids(image.spec.rootfs.diff_ids)]
+    return tuple(map(sys.intern, [*blobs, image.id, *layers]))
+
+
+class ImageUses:
+    def __init__(self, database: Database, rows: ImageRows, tops: Tops) -> None:
+        self._database, self._rows, self._tops = database, rows, tops
+        self._lock = threading.Lock()
+        self._stale: set[Digest] | None = None  # None before the first question
+        self._users: dict[str, _User] = {}
+        self._listed: set[str] = set()
+        self._counts: Counter[str] = Counter()
+        self._owned: Counter[str] = Counter()
+        self._released: set[str] = set()
+
+    def count(self, parts: Iterable[str]) -> dict[str, int]:
+        """Return the number of users of those parts that have any."""
+        with self._knowing():
+            return {part: self._counts[part] for part in parts if part in self._counts}
+
+    def list_parts(self, keys: Iterable[str]) -> set[str]:
+        """Return the parts that these images and tops use."""
+        with self._knowing():
+            return self._list_parts(keys)
+
+    def list_listed(self) -> set[str]:
+        """Return the ids of all images but the nameless steps."""
+        with self._knowing():
+            return set(self._listed)
+
+    def is_owned(self, image: str) -> bool:
+        with self._knowing():
+            return image in self._users and self._users[image].is_owned
+
+    def map_shared(self, images: Iterable[str], contained: Iterable[str]) -> dict[str, bool]:
+        """Map the existing images to whether owned or `contained` ones have all their layers."""
+        with self._knowing():
+            users, owned, used = self._users, self._owned, self._list_parts(contained)
+            return {
+                image: (last := users[image].parts[-1]) in owned or last in used
+                for image in images
+                if image in users
+            }
+
+    def release(self, parts: Iterable[str] = ()) -> None:
+        """Note parts that may be garbage now. Also call it before removing images or names."""
+        with self._knowing():
+            self._released.update(parts)
+
+    def take_released(self) -> set[str]:
+        """Return the parts that lost their last user since the last call."""
+        with self._knowing():
+            released, self._released = self._released, set()
+            return released
+
+    def _list_parts(self, keys: Iterable[str]) -> set[str]:
+        return {part for key in keys if key in self._users for part in self._users[key].parts}
+
+    @contextmanager
+    def _knowing(self) -> Iterator[None]:
+        """Hold the lock, with all committed changes counted."""
+        with self._lock:
+            if self._stale is None:
+                self._database.watch(_WATCHED)
+                rows = self._database.query(f"SELECT id FROM images UNION {NAMED_TOPS}")  # noqa: S608 - a constant
+                self._stale = {key for (key,) in rows}
+            while stale := self._database.add_changed(self._stale):
+                for key in list(stale):
+                    self._replace(key, self._read(key))
+                    stale.discard(key)
+            yield
+
+    def _read(self, key: Digest) -> _User:
+        with suppress(NoSuchImage):
+            image = self._rows.get(key)
+            [(is_named, is_result)] = self._database.query(_FACTS, (key, RESULT + key))
+            is_step = image.built_here and not (
+                image.tagged_ns > 0 or is_result or image.spec.container or self._tops.of_image(key)
+            )
+            is_owned = is_named or (not is_step and image.tagged_ns >= 0)
+            return _User(list_parts(image), is_owned, is_named or not is_step)
+        return _User(tuple(self._tops.walk([key])) if self._tops.is_named(key) else ())
+
+    def _replace(self, key: Digest, new: _User) -> None:
+        old = self._users.pop(key, _User())
+        if new.parts:
+            self._users[sys.intern(key)] = new
+        (self._listed.add if new.is_listed else self._listed.discard)(key)
+        self._released |= _recount(self._counts, old.parts, new.parts)
+        _recount(self._owned, old.parts if old.is_owned else (), new.parts if new.is_owned else ())
+
+
+def _recount(counts: Counter[str], old: Iterable[str], new: Iterable[str]) -> set[str]:
+    """Count `new` parts in place of `old` ones; delete and return those that nobody has then."""
+    counts.update(new)
+    counts.subtract(old)
+    unused = {part for part in old if not counts[part]}
+    for part in unused:
+        del counts[part]
+    return unused

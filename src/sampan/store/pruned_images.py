@@ -1,0 +1,76 @@
+"""Images that a prune removed while the trash needs them (engine/trash/sweeper.py decides).
+
+Their rows, with their names and other platforms, are copied to a document of kind "pruned-image"
+before they are deleted. No command sees such an image, but gc keeps its parts until the document is
+gone. Methods block; the caller keeps two from changing one document at once.
+"""
+
+import json
+from collections.abc import Collection, Sequence
+
+import msgspec
+
+from sampan.store.image_rows import RECLAIM
+from sampan.store.image_uses import ImageUses
+from sampan.store.metadata import Database, Documents
+
+
+class PrunedImage(msgspec.Struct, frozen=True):
+    """The rows of one image and of its other platforms, by table (schema.py)."""
+
+    images: frozenset[tuple[str, bytes | None, bytes, str | None, int, str | None, int, int, int]]
+    image_refs: frozenset[tuple[str, str, str | None]]
+    image_digests: frozenset[tuple[str, str, str]]
+    image_members: frozenset[tuple[str, str, str, int]]
+    parts: frozenset[str]
+
+    @property
+    def identifiers(self) -> set[str]:
+        return {row[0] for row in self.images}
+
+
+_TABLES = {"images": "id"} | dict.fromkeys(PrunedImage.__struct_fields__[1:4], "image")
+_UNPARENT = "UPDATE images SET parent = NULL WHERE id = ? AND parent NOT IN (SELECT id FROM images)"
+
+
+class PrunedImages:
+    def __init__(self, database: Database, uses: ImageUses) -> None:
+        self._database, self._uses = database, uses
+        self._documents = Documents(database, "pruned-image")
+
+    def read_all(self) -> dict[str, PrunedImage]:
+        """Return the documents, by the id of the image that was listed."""
+        rows = self._documents.all()
+        return {key: msgspec.json.decode(body, type=PrunedImage) for key, body in rows}
+
+    def keep(self, image: str, others: Collection[str]) -> None:
+        """Copy the rows of an image and of its other platforms; earlier copied names stay."""
+        family = [image, *others]
+        query = "SELECT * FROM {} WHERE {} IN (SELECT value FROM json_each(?))"
+        rows = [
+            frozenset(self._database.query(query.format(*table), (json.dumps(family),)))
+            for table in _TABLES.items()
+        ]
+        tops = {row[2] for row in rows[1]} | {row[1] for row in rows[2]}
+        rows.append(frozenset(self._uses.list_parts([*family, *tops, *(r[0] for r in rows[3])])))
+        for body in self._documents.get_many([image]).values():
+            earlier = msgspec.structs.astuple(msgspec.json.decode(body, type=PrunedImage))
+            rows = [new | old for new, old in zip(rows, earlier, strict=True)]
+        self._documents.put(image, msgspec.json.encode(PrunedImage(*rows)))
+
+    def restore(self, pruned: PrunedImage) -> None:
+        """Write the rows back; a name that was given again stays. Hold a lease on the parts."""
+        with self._database.transaction() as cursor:
+            for table in _TABLES:
+                for row in getattr(pruned, table):
+                    marks = ", ".join("?" * len(row))
+                    cursor.execute(f"INSERT OR IGNORE INTO {table} VALUES ({marks})", row)  # noqa: S608 - ours
+            for row in pruned.images:
+                cursor.execute(_UNPARENT, row[:1])
+                cursor.execute(RECLAIM, (row[7], row[0]))
+
+    def forget(self, keys: Sequence[str]) -> None:
+        """Delete documents; the next collection frees the parts that nothing else uses."""
+        for key, body in self._documents.get_many(keys).items():
+            self._documents.remove(key)
+            self._uses.release(msgspec.json.decode(body, type=PrunedImage).parts)
