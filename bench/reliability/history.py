@@ -14,6 +14,7 @@ from itertools import count
 from bench.reliability.outcome import Outcome, check_log, eventually, read_memory_kib, watch_engine
 from bench.speed.accounts import read_process
 from integration.harness import BUSYBOX
+from programs import program
 from sampan.engine.builds.cache_use import MOST_STEPS
 from tarballs import make_tar
 
@@ -45,7 +46,14 @@ class History:
     def build(self):
         files = {"Dockerfile": DOCKERFILE.encode(), "file": b"%d" % next(self._numbers)}
         if self._buildx:
-            self._engine.docker("buildx", "build", "-t", "app", "-", stdin=make_tar(files))
+            words = [program("docker-buildx"), "build", "-t", "app", "-"]
+            client = {
+                "DOCKER_HOST": self._engine.host,
+                "DOCKER_CONFIG": self._engine.home / "client",
+            }
+            subprocess.run(
+                words, input=make_tar(files), env=client, capture_output=True, check=True
+            )
         else:
             said = self._engine.request("POST", "/build?t=app&q=1", make_tar(files))[1]
             assert b"sha256:" in said, said

@@ -31,11 +31,12 @@ class Server:
         self.engine, self.outcome, self.root = engine, outcome, engine.home / "data"
         self.empty_bytes = shutil.disk_usage(self.root).used
         service = {"image": "shop", "command": "sleep 9999", "stop_grace_period": "0s"}
-        project = {"name": "shop", "services": {"web": service | {"volumes": ["db:/db"]}}}
-        (engine.home / "compose.yaml").write_text(json.dumps(project | {"volumes": {"db": {}}}))
+        service |= {"container_name": "shop-web-1", "volumes": ["db:/db"]}
+        project = {"services": {"web": service}, "volumes": {"db": {}}}
+        (engine.home / "compose.yaml").write_text(json.dumps(project))
 
     def compose(self, *words):
-        first = [program("docker-compose"), "-H", self.engine.host]
+        first = [program("docker-compose"), "-H", self.engine.host, "-p", "shop"]
         file = self.engine.home / "compose.yaml"
         subprocess.run([*first, "-f", file, *words], check=True, capture_output=True)
 

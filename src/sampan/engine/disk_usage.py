@@ -46,11 +46,11 @@ class DiskUsages(StoreUser, kw_only=True):
         images = containers = volumes = cache = None
         size_bytes = 0
         if "image" in kinds:
-            size_bytes = await self.workers.run(self._measure_images)
+            sizes = await self.workers.run(self._measure_parts)
+            size_bytes = max(sum(sizes.values()) - self.sweeper.trash.count_image_bytes(), 0)
             shown = await self.listing.list(containers=True)
-            images = await self.workers.run(
-                self._fill_image_rows, shown, await self.spared.list_needed()
-            )
+            needed = await self.spared.list_needed()
+            images = await self.workers.run(self._fill_image_rows, shown, sizes, needed)
         if "container" in kinds:
             found = await self.containers.list(Filters(), everything=True)
             containers = await self.workers.run(self._fill_container_rows, found)
@@ -75,20 +75,18 @@ class DiskUsages(StoreUser, kw_only=True):
 
     # --- images: blocks -------------------------------------------------------------------------
 
-    def _measure_images(self) -> int:
-        """Return the disk space of all layers and blobs but the trash's, named by images or not."""
+    def _measure_parts(self) -> Counter[str]:
+        """Return the disk space of all layers and blobs, also of those that no image names."""
         self.sweeper.review_images()
         layers = [LAYER + found.key for found in self.snapshots.walk() if found.committed]
-        total_bytes = sum(map(self.measure_part, [*layers, *self.content.list()]))
-        return max(total_bytes - self.sweeper.trash.count_image_bytes(), 0)
+        return Counter({one: self.measure_part(one) for one in layers} | self.content.measure_all())
 
     def _fill_image_rows(
-        self, shown: Iterable[ImageSummary], needed: set[str]
+        self, shown: Iterable[ImageSummary], sizes: Counter[str], needed: set[str]
     ) -> list[ImageSummary]:
         """Fill in each image's disk space, and the part that it shares with other shown images."""
         found = [(row, self.images.uses.list_parts([row.Id])) for row in shown]
         users = Counter(part for _, parts in found for part in parts)
-        sizes = {part: self.measure_part(part) for part in users}
         return [
             msgspec.structs.replace(
                 row,

@@ -306,6 +306,15 @@ class ContentStore:
         for path in self._blobs.iterdir():
             yield Digest(PREFIX + path.name)
 
+    def measure_all(self) -> dict[str, int]:
+        """Return the disk space of each blob."""
+        sizes = {}
+        with os.scandir(self._blobs) as entries:
+            for entry in entries:
+                with suppress(FileNotFoundError):
+                    sizes[PREFIX + entry.name] = entry.stat().st_blocks * 512
+        return sizes
+
     def clean_ingest(self) -> None:
         """Delete the unfinished blobs of a dead daemon. Call at start, before any writer."""
         for path in self._ingest.iterdir():

@@ -62,6 +62,8 @@ class ImageUses:
         self._listed: set[str] = set()
         self._counts: Counter[str] = Counter()
         self._owned: Counter[str] = Counter()
+        self._ending_with: dict[str, set[str]] = {}  # the images, by their last part
+        self._unowned: set[str] = set()  # those of its keys that aren't in `_owned`
         self._released: set[str] = set()
 
     def count(self, parts: Iterable[str]) -> dict[str, int]:
@@ -83,15 +85,11 @@ class ImageUses:
         with self._knowing():
             return image in self._users and self._users[image].is_owned
 
-    def map_shared(self, images: Iterable[str], contained: Iterable[str]) -> dict[str, bool]:
-        """Map the existing images to whether owned or `contained` ones have all their layers."""
+    def list_private(self, contained: Iterable[str]) -> set[str]:
+        """Return the images whose last part no owned or `contained` image has."""
         with self._knowing():
-            users, owned, used = self._users, self._owned, self._list_parts(contained)
-            return {
-                image: (last := users[image].parts[-1]) in owned or last in used
-                for image in images
-                if image in users
-            }
+            lasts = self._unowned - self._list_parts(contained)
+            return {image for last in lasts for image in self._ending_with[last]}
 
     def release(self, parts: Iterable[str] = ()) -> None:
         """Note parts that may be garbage now. Also call it before removing images or names."""
@@ -117,7 +115,7 @@ class ImageUses:
                 self._stale = {key for (key,) in rows}
             while stale := self._database.add_changed(self._stale):
                 for key in list(stale):
-                    self._replace(key, self._read(key))
+                    self._replace(sys.intern(key), self._read(key))
                     stale.discard(key)
             yield
 
@@ -132,13 +130,22 @@ class ImageUses:
             return _User(list_parts(image), is_owned, is_named or not is_step)
         return _User(tuple(self._tops.walk([key])) if self._tops.is_named(key) else ())
 
-    def _replace(self, key: Digest, new: _User) -> None:
+    def _replace(self, key: str, new: _User) -> None:
         old = self._users.pop(key, _User())
         if new.parts:
-            self._users[sys.intern(key)] = new
+            self._users[key] = new
         (self._listed.add if new.is_listed else self._listed.discard)(key)
         self._released |= _recount(self._counts, old.parts, new.parts)
         _recount(self._owned, old.parts if old.is_owned else (), new.parts if new.is_owned else ())
+        for last in old.parts[-1:]:
+            self._ending_with[last].discard(key)
+        for last in new.parts[-1:]:
+            self._ending_with.setdefault(last, set()).add(key)
+        for part in {*old.parts, *new.parts}:
+            if not self._ending_with.get(part):
+                self._ending_with.pop(part, None)
+            is_unowned = part in self._ending_with and part not in self._owned
+            (self._unowned.add if is_unowned else self._unowned.discard)(part)
 
 
 def _recount(counts: Counter[str], old: Iterable[str], new: Iterable[str]) -> set[str]:

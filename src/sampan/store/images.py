@@ -9,6 +9,7 @@ import threading
 from collections.abc import Mapping, Sequence
 
 from sampan.lib.go import gotime
+from sampan.oci.descriptor import Descriptor
 from sampan.oci.digest import PREFIX, Digest, InvalidDigest, parse_digest
 from sampan.oci.platform import Platform, PlatformMismatch, best, host_platform
 from sampan.oci.reference import Reference, parse_reference
@@ -42,6 +43,11 @@ class ImageStore(ImageRows):
         self.uses = ImageUses(database, self, self.tops)
         self.pruned = PrunedImages(database, self.uses)
         self._publishing = threading.Lock()
+
+    def replace_blobs(self, others: Mapping[Digest, Descriptor]) -> None:
+        super().replace_blobs(others)
+        if others:
+            self.uses.release(others)
 
     # --- names ------------------------------------------------------------------------------
 

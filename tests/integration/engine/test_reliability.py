@@ -7,6 +7,7 @@ from bench.reliability.hub_load import hub_load
 from bench.reliability.kills import kills
 from bench.reliability.masses import masses
 from bench.reliability.power_cut import IS_POSSIBLE, cuts
+from bench.reliability.prunes import prune_on_small_disk
 
 pytestmark = pytest.mark.timeout(180)
 
@@ -22,6 +23,11 @@ def test_a_disk_that_fills_up_at_any_write_needs_no_repair():
 @pytest.mark.skipif(not IS_POSSIBLE, reason="no loop devices here")
 def test_what_was_promised_outlives_a_power_cut():
     assert cuts(2).faults == []
+
+
+@pytest.mark.skipif(not IS_POSSIBLE, reason="no loop devices here")
+def test_prunes_free_a_small_disk_and_kills_lose_nothing_of_the_trash():
+    assert prune_on_small_disk(2, seed=1, jobs_mb=(60, 15)).faults == []
 
 
 def test_many_containers_and_execs_leave_nothing_behind():

@@ -133,17 +133,16 @@ class BuildCacheUse(StoreUser, kw_only=True):
 
     def _list_steps(self, contained: set[str], wish: PruneWish) -> list[CacheRecord]:
         """Describe the steps that matter to `wish`; `contained` has the images of containers."""
-        entries = self.cache.entries()
+        private = self.images.uses.list_private(contained)
+        entries = self.cache.entries() if private or wish.everything else {}
         is_by_age = wish.unused_for_ns and not wish.has_sizes
         until_ns = gotime.now_ns() - wish.unused_for_ns if is_by_age else inf
         old = {entry.image for entry in entries.values() if entry.used_ns <= until_ns}
-        shared = self.images.uses.map_shared(old, contained)
-        if gone := old.difference(shared):
-            self.cache.forget(key for key, entry in entries.items() if entry.image in gone)
-        wanted = [key for key in shared if wish.everything or not shared[key]]
-        if not wanted:
+        if not (wanted := old if wish.everything else old & private):
             return []
         images = {image.id: image for image in self.images.get_many(wanted)}
+        gone = wanted.difference(images)
+        self.cache.forget(key for key, entry in entries.items() if entry.image in gone)
         makers = {entry.image: key for key, entry in entries.items()}
         found = []
         for key, entry in entries.items():
@@ -158,7 +157,7 @@ class BuildCacheUse(StoreUser, kw_only=True):
                     description=entry.before.text or _get_command(image),
                     parents=(parent,) if parent is not None else (),
                     in_use=self.cache.in_use(entry),
-                    shared=shared[image.id],
+                    shared=image.id not in private,
                     size_bytes=self._measure_layer(image),
                     created_ns=entry.created_ns,
                     used_ns=entry.used_ns,

@@ -139,4 +139,5 @@ async def test_a_removal_frees_exactly_what_a_whole_collection_would(engine, see
     counted.release()
     fresh = ImageUses(engine.database, engine.images, engine.images.tops)
     fresh.release()
-    assert (fresh._counts, fresh._owned) == (counted._counts, counted._owned)
+    for name in ("_counts", "_owned", "_listed", "_ending_with", "_unowned"):
+        assert getattr(fresh, name) == getattr(counted, name)
