@@ -15,6 +15,7 @@ from msgspec import field
 from sampan.engine.containers.record import RETIRED, Container
 from sampan.engine.containers.verb import ContainerVerb
 from sampan.engine.events import EngineEvent
+from sampan.lib.go import gotime
 from sampan.lib.ids import short
 from sampan.store.metadata import Documents
 from sampan.wire.containers import CreateRequest, NetworkingRequest
@@ -22,6 +23,7 @@ from sampan.wire.replacement import ProjectChange, ReplacedContainer
 
 KIND = "project-history"  # of the documents
 KEPT = 10
+IMAGES_KEPT_S = 30 * 86400  # but for those of the last change
 _PROJECT = "com.docker.compose.project"
 
 
@@ -80,11 +82,13 @@ class ProjectHistories(ContainerVerb, kw_only=True):
 
     def map_images(self) -> dict[str, int]:
         """Map the images that a rollback may need to how many changes ago they were replaced."""
+        since_s = gotime.now_ns() // gotime.NANOS - IMAGES_KEPT_S
         found = [
             (ago, image)
-            for project, noted in self._changes.items()
-            for changes in (self.list_changes(project), noted[-1:])
-            for ago, change in enumerate(reversed(changes))
+            for noted in self._changes.values()
+            for done in [[c for c in noted if any(self._is_replaced(one.Id) for one in c.Replaced)]]
+            for ago, change in [*enumerate(reversed(done)), *enumerate(noted[-1:])]
+            if not ago or change.Time > since_s
             for replaced in change.Replaced
             for image in replaced.Images
         ]
