@@ -44,8 +44,8 @@ class NameTakenAgain(Conflict):
     def __init__(self, entry: TrashEntry, name: str) -> None:
         super().__init__(
             f"nothing was restored: there is another {entry.kind} named {name}",
-            hint="add --replace to move that one aside, or choose a new name: "
-            f"sampan trash restore {short(entry.id)} --as NAME",
+            hint=f"`sampan trash restore {short(entry.id)} --replace` moves that one aside; "
+            "with `--as NAME` both stay",
         )
 
 
@@ -94,18 +94,17 @@ class TrashVerbs(ContainerVerb, kw_only=True):
         is_scrubbed = await self.workers.run(self.scrub)
         return TrashReport(Items=report.Items, Warnings=[] if is_scrubbed else [warning])
 
-    async def undo(self, *, replacing: bool = False) -> TrashReport:
+    async def undo(self) -> TrashReport:
         """Restore all that the last command removed. Raises NotFound and NameTakenAgain.
 
-        Namesakes are moved aside if `replacing`, and after Compose's `down -v` and `up`.
+        Namesakes are moved aside only after Compose's `down -v` and `up`.
         """
         async with self._restoring:
             if not (entries := rules.list_last_command(self.trash.list_entries())):
                 why = "is empty" if self.trash.limits.keep_ns else "is turned off"
                 why = "has only replaced containers" if self.trash.claimed() else why
                 raise NotFound(f"nothing to undo: the trash {why}")
-            replacing = replacing or await self._is_up_again(entries)
-            return await self._restore(entries, "", replacing=replacing)
+            return await self._restore(entries, "", replacing=await self._is_up_again(entries))
 
     async def restore(
         self, texts: Sequence[str], new_name: str, *, replacing: bool = False
@@ -151,7 +150,8 @@ class TrashVerbs(ContainerVerb, kw_only=True):
             entries = held.enter_context(self.trash.taking(asked))
             taken = [e for e in entries if await self._find_namesake(e, names[e.id]) is not None]
             if taken and not replacing:
-                raise NameTakenAgain(taken[0], names[taken[0].id])
+                first = min(taken, key=lambda one: one.kind != VOLUME)  # data matter most
+                raise NameTakenAgain(first, names[first.id])
             for entry in [one for one in entries if one.kind == CONTAINER]:
                 lacking = await self._list_lacking(entry, entries)
                 entries = [*entries, *held.enter_context(self.trash.taking(lacking))]

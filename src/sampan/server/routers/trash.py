@@ -17,7 +17,7 @@ def make_trash_routes(trash: TrashVerbs, preview: PrunePreview) -> list[EngineRo
 
     return [
         answer("GET /trash", lambda _: trash.describe()),
-        answer("POST /trash/undo", lambda call: trash.undo(replacing=call.flag("replace"))),
+        answer("POST /trash/undo", lambda _: trash.undo()),
         answer("POST /trash/restore", restore),
         answer("POST /trash/empty", lambda call: trash.empty(call.texts("name"))),
         # no option of the prunes: an engine that ignored it would remove things

@@ -115,7 +115,7 @@ def test_replace_moves_any_namesake_aside_and_tells_of_a_failed_start(engine, tm
     bind = f"type=bind,src={tmp_path}/conf,dst=/conf"
     engine.start_idle("user", "--stop-timeout", "0", "-v", "data:/d", "--mount", bind)
     (tmp_path / "conf").unlink()
-    assert "user doesn't start" in refuse(engine.sampan, "undo", "--replace")
+    assert "user doesn't start" in refuse(engine.sampan, "trash", "restore", "--replace", "data")
     sizes = {one.parts[-3]: one.stat().st_size for one in data.parents[1].glob("d*/_data/content")}
     assert sizes == {"data": 2, "data-before-undo": 4, "data-before-undo-2": 3}
 

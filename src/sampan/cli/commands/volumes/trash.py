@@ -23,8 +23,7 @@ def ask_engine(context: Context, path: str, query: list[tuple[str, str]] | None 
     return found
 
 
-def _restore(context: Context, flags: Flags, path: str, query: list[tuple[str, str]]) -> None:
-    found = ask_engine(context, path, [*query, ("replace", str(int(flags.on("replace"))))])
+def _print_restored(context: Context, found: dict[str, Any]) -> None:
     for item in found["Items"]:
         context.out(f"Restored {item['Type']} {item['Name']}\n")
     names = [item["Name"] for item in found["Items"] if item["Type"] == "container"]
@@ -32,13 +31,14 @@ def _restore(context: Context, flags: Flags, path: str, query: list[tuple[str, s
         context.err(f"Containers come back stopped: sampan start {' '.join(stopped)}\n")
 
 
-def run_undo(context: Context, flags: Flags, _arguments: list[str]) -> None:
-    _restore(context, flags, "/trash/undo", [])
+def run_undo(context: Context, _flags: Flags, _arguments: list[str]) -> None:
+    _print_restored(context, ask_engine(context, "/trash/undo", []))
 
 
 def run_trash_restore(context: Context, flags: Flags, names: list[str]) -> None:
     query = [*(("name", name) for name in names), ("as", flags.text("as"))]
-    _restore(context, flags, "/trash/restore", query)
+    query.append(("replace", "1" if flags.on("replace") else "0"))
+    _print_restored(context, ask_engine(context, "/trash/restore", query))
 
 
 def run_trash_ls(context: Context, flags: Flags, _arguments: list[str]) -> None:
@@ -61,8 +61,7 @@ def run_trash_empty(context: Context, flags: Flags, names: list[str]) -> None:
         context.out(f"Total reclaimed space: {human_size(sum(one['Size'] for one in items))}\n")
 
 
-_REPLACE = Flag("--replace", "Move containers and volumes of the same names aside")
-UNDO = Command(run_undo, "[OPTIONS]", flags=(_REPLACE,))
+UNDO = Command(run_undo, "")
 LS = Command(
     run_trash_ls,
     "[OPTIONS]",
@@ -74,7 +73,10 @@ LS = Command(
 RESTORE = Command(
     run_trash_restore,
     "[OPTIONS] NAME|ID [NAME|ID...]",
-    flags=(Flag("--as string", "Restore under this name"), _REPLACE),
+    flags=(
+        Flag("--as string", "Restore under this name"),
+        Flag("--replace", "Move containers and volumes of the same names aside"),
+    ),
 )
 EMPTY = Command(
     run_trash_empty,
