@@ -88,6 +88,7 @@ class ImageWiring:
         self,
         map_replaced: Callable[[], Mapping[str, int]],
         list_cached: Callable[[], Iterable[str]],
+        list_of_swarm: Callable[[], Iterable[str]],
     ) -> list[EngineRoute]:
         """Return the routes of images; see SparedImages for the arguments."""
         events, stores, users = self._events, self._core.storage.stores, self._core.image_users
@@ -98,6 +99,7 @@ class ImageWiring:
             users=users,
             list_cached=list_cached,
             list_of_jobs=partial(list_job_images, self._core),
+            list_of_swarm=list_of_swarm,
             map_replaced=map_replaced,
             measure_max_bytes=lambda: trash.measure_max_bytes() * (trash.measure_room_bytes() > 0),
         )

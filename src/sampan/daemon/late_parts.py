@@ -105,7 +105,7 @@ async def make_late_parts(
     swarm_routes += make_swarm_file_routes(swarm)
     routes = [
         *make_backup_routes(backups, coverage, pauses),
-        *images.make_routes(histories.map_images, builds.cache.list_images),
+        *images.make_routes(histories.map_images, builds.cache.list_images, swarm.list_job_images),
         *builds.routes,
         *_make_file_routes(core, parts, containers, images.committer),
         *DiskUsageRouter(usage=_make_disk_usage(core, parts, containers, images, builds)).routes(),

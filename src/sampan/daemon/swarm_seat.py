@@ -10,14 +10,16 @@ refuses that: new modules don't go with old ones.
 
 import asyncio
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 from sampan.daemon.network_scope import is_for_swarm
 from sampan.engine.info import SystemInfo
-from sampan.errors import Unavailable
+from sampan.errors import SampanError, Unavailable
 from sampan.lib import provenance
 from sampan.lib.concurrency.workers import Workers
+from sampan.lib.labels import PREFIX
 from sampan.linux.privileges import Privileged, read_privileges
 from sampan.server.routers.networks import NetworksBackend
 from sampan.wire.filters import Filters
@@ -87,6 +89,15 @@ class SwarmSeat:
         """Wait until this manager's replica has all changes that any manager has confirmed."""
         if self._taken is not None:
             await self._taken.api.refresh()
+
+    def list_job_images(self) -> list[str]:
+        """Return the images of scheduled services on a manager: other nodes may get them here."""
+        with suppress(SampanError):  # no manager
+            scheduled = Filters({"label": (f"{PREFIX}schedule",)})
+            found = self.control.services.list(scheduled) if self._taken else ()
+            specs = [one.Spec.TaskTemplate.ContainerSpec for one in found]
+            return [one.Image for one in specs if one]
+        return []
 
     def networks(self, local: NetworksBackend) -> NetworksBackend:
         """Wrap the node's networks in a backend that adds the swarm's, if there is one."""

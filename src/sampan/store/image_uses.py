@@ -1,4 +1,4 @@
-"""Which layers and blobs the images use, counted in memory so that no command reads all images.
+"""Counts in memory the layers and blobs that images use, so that no command reads all images.
 
 A *part* is a blob, named by its digest, or an unpacked layer, named by `LAYER` and its chain id.
 Images and tops (tops.py) use parts. The first question reads them all; afterwards the database

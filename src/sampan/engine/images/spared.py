@@ -14,27 +14,31 @@ from sampan.store.storage import StoreUser
 
 
 class SparedImages(StoreUser, kw_only=True):
-    """All callables but `map_replaced` block."""
+    """The first three callables block; the others are called on the event loop."""
 
     users: ImageUsers
+    measure_max_bytes: Callable[[], int] = int
     list_cached: Callable[[], Iterable[str]] = tuple  # ids
     list_of_jobs: Callable[[], Iterable[str]] = tuple  # names
+    list_of_swarm: Callable[[], Iterable[str]] = tuple  # names, of its scheduled services
     map_replaced: Callable[[], Mapping[str, int]] = dict  # ids, and how many changes ago
-    measure_max_bytes: Callable[[], int] = int
 
     async def list_all(self) -> set[str]:
         return await self.list_needed() | await self.workers.run(self._list_steps)
 
     async def list_needed(self) -> set[str]:
         """Return the ids of the images that jobs and rollbacks need."""
-        return await self.workers.run(self._choose, self.map_replaced(), self.users.list_used())
+        facts = self.list_of_swarm(), self.map_replaced(), self.users.list_used()
+        return await self.workers.run(self._choose, *facts)
 
     def _list_steps(self) -> set[str]:
         return set(self.list_cached()) - self.images.uses.list_listed()
 
-    def _choose(self, replaced: Mapping[str, int], contained: set[str]) -> set[str]:
+    def _choose(
+        self, names: Iterable[str], replaced: Mapping[str, int], contained: set[str]
+    ) -> set[str]:
         chosen = {image for image, ago in replaced.items() if not ago}
-        for name in self.list_of_jobs():
+        for name in (*names, *self.list_of_jobs()):
             with suppress(NotFound, InvalidArgument):
                 chosen |= self.images.all_meant(name)
         counted = self.images.uses.list_parts(chosen | contained)

@@ -14,7 +14,7 @@ from sampan.engine.containers.run.dependencies import group_to_stop
 from sampan.engine.containers.run.remove import Remover
 from sampan.engine.containers.run.run_resources import together
 from sampan.engine.containers.verb import ContainerVerb
-from sampan.engine.trash.rules import CONTAINER, REPLACED, VOLUME, TrashEntry, removing_for
+from sampan.engine.trash.rules import CONTAINER, NETWORK, REPLACED, VOLUME, TrashEntry, removing_for
 from sampan.engine.volumes import Volumes
 from sampan.errors import Conflict, NotModified, SampanError
 from sampan.lib.ids import short
@@ -41,6 +41,9 @@ class Namesakes(ContainerVerb, kw_only=True):
         for one in running:
             if one.auto_remove or one.succession or TASK_LABEL in one.own_labels:
                 raise Conflict(f"nothing was restored: {one.name} is in the way", hint="stop it")
+        notes += [
+            f"the newer network {e.name} is used as it is" for e in entries if e.kind == NETWORK
+        ]
         failures: list[str] = []
         async with AsyncExitStack() as after:
             for group in group_to_stop(running, self.registry.find):

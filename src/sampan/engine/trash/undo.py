@@ -42,10 +42,10 @@ _PROJECT = f"{COMPOSE}project"
 
 class NameTakenAgain(Conflict):
     def __init__(self, entry: TrashEntry, name: str) -> None:
+        other = "" if entry.kind == NETWORK else ", or --replace to move that one aside"
         super().__init__(
             f"nothing was restored: there is another {entry.kind} named {name}",
-            hint=f"`sampan trash restore {short(entry.id)} --replace` moves that one aside; "
-            "with `--as NAME` both stay",
+            hint=f"use `sampan trash restore {short(entry.id)}` with --as NAME{other}",
         )
 
 
@@ -120,10 +120,8 @@ class TrashVerbs(ContainerVerb, kw_only=True):
         for entry in entries:
             if (labels := await self._find_namesake(entry, entry.name)) is not None:
                 was = await self._read(entry)
-                project = (was.own_labels if isinstance(was, Container) else was.labels).get(
-                    _PROJECT
-                )
-                if not project or project != labels.get(_PROJECT):
+                own = was.own_labels if isinstance(was, Container) else was.labels
+                if _PROJECT not in own or own[_PROJECT] != labels.get(_PROJECT):
                     return False
         return any(entry.kind == VOLUME for entry in entries)
 
@@ -251,7 +249,8 @@ class TrashVerbs(ContainerVerb, kw_only=True):
         return next((one for one in await self.networks.service.list() if one.name == name), None)
 
     async def _has_network(self, name: str) -> bool:
-        return any(one.Name == name for one in await self.list_all_networks(Filters()))
+        shared = await self.list_all_networks(Filters({"scope": ("swarm",)}))
+        return any(one.Name == name for one in shared) or bool(await self._find_network(name))
 
     async def _read(self, entry: TrashEntry) -> Container | LocalVolume | LocalNetwork:
         body = await self.workers.run(self.trash.read_record, entry)
