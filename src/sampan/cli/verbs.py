@@ -39,6 +39,7 @@ create | containers.run:CREATE | image files | Create a new container
 daemon | daemon:DAEMON | - | Run the engine itself
 diff | containers.tree:DIFF | container - | \
     Inspect changes to files or directories on a container's filesystem
+domains | system.domains:DOMAINS | - | List domains, their containers and certificates
 events | system.events:EVENTS | - | Get real time events from the server
 export | containers.tree:EXPORT | container - | Export a container's filesystem as a tar archive
 history | images.history:HISTORY | image - | Show the history of an image

@@ -13,6 +13,7 @@ from sampan.daemon.configuration.config import DaemonConfig
 from sampan.daemon.containers import ContainerWiring
 from sampan.daemon.core import Core
 from sampan.daemon.images import ImageWiring, make_registry_settings
+from sampan.daemon.internet.domains import DomainWiring
 from sampan.daemon.internet.firewall import advise_on_firewall
 from sampan.daemon.jobs import start_jobs
 from sampan.daemon.mechanisms import Mechanisms
@@ -61,12 +62,14 @@ class LateEngineParts(Struct, frozen=True):
     registries: Registries
     backups: BackupService
     updates: UpdateWiring
+    domains: DomainWiring
     routes: list[EngineRoute]
 
     def reconfigure(self, config: DaemonConfig) -> None:
         """Apply a reloaded configuration's registry settings."""
         self.registries.reconfigure(make_registry_settings(config, dict(os.environ)))
         self.updates.config = config
+        self.domains.reconfigure(config)
 
 
 async def make_late_parts(
@@ -89,6 +92,7 @@ async def make_late_parts(
     histories = ProjectHistories(**core.shared, documents=core.storage.documents(HISTORY))
     await histories.load()
     advise_on_firewall(core)
+    domains = DomainWiring(core)
     networks = LocalNetworks(
         service=parts.network, containers=core.containers, events=core.events, trash=core.trash
     )
@@ -117,10 +121,11 @@ async def make_late_parts(
         *refresh_before(swarm.take_and_refresh, swarm_routes),
         *ReplacementRouter(replacer=containers.replacer, histories=histories).routes(),
         *updates.make_routes(),
+        *domains.make_routes(),
         *_make_definition_routes(definitions),
         *make_refusals(),
     ]
-    return LateEngineParts(images, registries, backups, updates, routes)
+    return LateEngineParts(images, registries, backups, updates, domains, routes)
 
 
 def _make_definition_routes(service: DefinitionService) -> list[EngineRoute]:

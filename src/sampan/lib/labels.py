@@ -8,6 +8,7 @@ values in one spelling; a value that makes no sense stays as it is, and `check_l
 from collections.abc import Callable, Iterable, Mapping
 
 from sampan.errors import InvalidArgument
+from sampan.lib.domain_names import DOMAIN_FORM, tidy_domains
 from sampan.lib.go.goduration import UNITS_NS, format_duration, parse_duration_ns
 from sampan.lib.records import LightRecord
 from sampan.lib.text.latepattern import compile_late
@@ -25,6 +26,7 @@ COOLDOWN = "org.sampan.cooldown"
 ALERTS = "org.sampan.alerts"
 SOCKET = "org.sampan.socket"
 SOCKET_LEVELS = ("discover", "watch", "restart")  # each includes those before it
+DOMAIN = "org.sampan.domain"
 TRASH = "org.sampan.trash"
 BACKUP = "org.sampan.backup"
 BACKUP_DUMP = "org.sampan.backup.dump"
@@ -90,7 +92,7 @@ class KnownLabel(LightRecord, frozen=True):
     """The objects on which a label counts, and its values: `words`, and those that `tidy` takes.
 
     `tidy` returns a value in its right spelling or raises ValueError, and `form` describes such
-    values. A label that `restricts` access is refused where others get a warning.
+    values. A label that `restricts` access or `is_strict` is refused where others get a warning.
     """
 
     places: tuple[str, ...]
@@ -98,6 +100,7 @@ class KnownLabel(LightRecord, frozen=True):
     tidy: Callable[[str], str] | None = None
     form: str = ""
     restricts: bool = False
+    is_strict: bool = False
 
 
 _SPAN = KnownLabel((CONTAINER,), (), tidy_span, "a time such as 30s, 12h or 3d")
@@ -112,6 +115,7 @@ KNOWN: Mapping[str, KnownLabel] = {
     **{UPDATE_SETTING + key: _SPAN for key in ("drain", "timeout", "monitor")},
     ALERTS: KnownLabel((CONTAINER, TASK, SERVICE), SWITCH),
     SOCKET: KnownLabel((CONTAINER, TASK), SOCKET_LEVELS, restricts=True),
+    DOMAIN: KnownLabel((CONTAINER,), (), tidy_domains, DOMAIN_FORM, is_strict=True),
     TRASH: KnownLabel((CONTAINER, VOLUME, NETWORK), SWITCH),
     BACKUP: KnownLabel((CONTAINER, VOLUME), SWITCH),
     BACKUP_DUMP: KnownLabel(
@@ -164,12 +168,15 @@ def _tidy_value(known: KnownLabel, text: str) -> str | None:
 def check_labels(labels: Mapping[str, str] | None, place: str) -> list[str]:
     """Return a warning for each label that is meant for us but can't work on an object of `place`.
 
-    Raises InvalidArgument instead if that label, or the one nearest to it, restricts access.
+    Raises InvalidArgument instead if that label, or the one nearest to it, restricts access,
+    and for a strict label's wrong value or place.
     """
     warnings = []
     for key, text in (labels or {}).items():
         if (right := _guess_key(key)) is not None and (fault := _explain(key, text, right, place)):
-            if right and KNOWN[right].restricts:
+            if right and (
+                KNOWN[right].restricts or (KNOWN[right].is_strict and right == fold(key))
+            ):
                 raise InvalidArgument(f"label {fault}")
             warnings.append(f"label {fault}")
     return warnings

@@ -154,7 +154,7 @@ ETCD_RESTORE = Need(
 )
 SETPRIV = Need(
     "setpriv",
-    "ends a manager's etcd with the engine",
+    "ends a manager's etcd with the engine; runs Caddy without root",
     {"apt": "util-linux", "dnf": "util-linux", "apk": "setpriv"},
     programs=("setpriv",),
     area="swarm",
@@ -165,6 +165,13 @@ RESTIC = Need(
     _name_everywhere("restic"),
     programs=("restic",),
     area="backups",
+)
+CADDY = Need(
+    "caddy",
+    "domains with HTTPS (the label org.sampan.domain)",
+    _name_everywhere("caddy"),
+    programs=("caddy",),
+    area="domains",
 )
 MMDEBSTRAP = Need(
     "mmdebstrap",
@@ -224,6 +231,7 @@ NEEDS = (
     ETCD_RESTORE,
     SETPRIV,
     RESTIC,
+    CADDY,
     MMDEBSTRAP,
     BUSYBOX,
 )

@@ -289,6 +289,7 @@ class PortRequest(Struct, frozen=True):
     host_port: int = 0  # 0: choose from the ephemeral range
     host_port_end: int = 0  # last of a range to choose from; 0: just host_port
     relayed: bool = False  # no rule leads there: a relay carries it
+    is_slot: bool = False  # a successor keeps the port of the range, whatever it listens on
 
 
 class PublishedPort(Struct, frozen=True):

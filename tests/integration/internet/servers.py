@@ -57,7 +57,8 @@ class Server(Engine):
         assert holder.stdout.readline()
         self.entering = ["nsenter", "--target", str(holder.pid), "--mount", "--net"]
         self.program = write_script(
-            self.home / "sampan", f'exec {shlex.join([*self.entering, *self.command])} "$@"'
+            self.home / "sampan",
+            f'PATH={PATH} exec {shlex.join([*self.entering, *self.command])} "$@"',
         )
         (self.home / "changes").mkdir()
         self.shell(_PREPARATION.format(changes=self.home / "changes", firewalls=FIREWALLS))

@@ -103,6 +103,9 @@ class DaemonConfig(Struct, metaclass=NoteCollector, frozen=True):
         True, "Carry published ports through the daemon where iptables is false"
     )
     publish_mode: str = setting("open", "firewall: published ports obey ufw or firewalld")
+    domains: Mapping[str, str] = setting(
+        dict, "Domains' email, acme, acme-root or folder", SettingKind.MAP, live=True
+    )
     ip: str = setting("0.0.0.0", "Default address of published ports")
     ip_forward: bool = setting(True, "Switch forwarding on")
     ip_forward_no_drop: bool = setting(

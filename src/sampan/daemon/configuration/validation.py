@@ -5,6 +5,7 @@ import re
 
 from sampan.daemon.configuration.config import DaemonConfig
 from sampan.daemon.configuration.dockerd_settings import FEATURES
+from sampan.engine.domains.settings import parse_settings
 from sampan.engine.trash.rules import parse_limits
 from sampan.errors import InvalidArgument
 from sampan.lib.log import FORMATS, LEVELS
@@ -30,6 +31,7 @@ def check(config: DaemonConfig) -> None:
         raise InvalidArgument(f"unable to parse logging level: {config.log_level}")
     _check_values(config)
     parse_limits(config.trash)
+    parse_settings(config.domains)
     if config.default_runtime not in {"", *runtimes.BUILT_IN, *config.runtimes}:
         raise InvalidArgument(
             f"specified default runtime '{config.default_runtime}' does not exist"

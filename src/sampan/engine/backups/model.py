@@ -22,7 +22,7 @@ RunResult = Literal["complete", "incomplete", "passed", "failed", "missed", "can
 
 # Files and folders below the data root that every backup saves. A restore of the whole engine
 # writes those that are missing before any container starts, and publishes `restore` at its end.
-ENGINE_FILES = ("alerts.json", "sockets.json")
+ENGINE_FILES = ("alerts.json", "domains/caddy/storage", "sockets.json")
 
 
 class BackupSettings(Struct, frozen=True, kw_only=True):

@@ -7,11 +7,11 @@ from pathlib import Path
 
 from msgspec import Struct
 
-from sampan.engine.containers.create.ports import list_port_requests
 from sampan.engine.containers.live import WaitOutcome
 from sampan.engine.containers.record import HEALTH_HEALTHY, Container
 from sampan.engine.containers.registry import ContainerRegistry
 from sampan.engine.containers.verb import ContainerVerb
+from sampan.engine.domains.targets import list_all_requests
 from sampan.engine.replacement.policy import ReplacePolicy
 from sampan.errors import Conflict
 from sampan.lib.go import gotime
@@ -95,7 +95,7 @@ class ReadinessWatch(ContainerVerb, kw_only=True):
             lack = f"isn't healthy ({said})" if said else "isn't healthy"
             return "" if health.status == HEALTH_HEALTHY else lack
         listening = (await self.workers.run(count_sockets, new.state.pid)).listening
-        requests = list_port_requests(new.config, new.host)
+        requests = list_all_requests(new)
         published = {one.container_port for one in requests if one.proto == "tcp"}
         if missing := (published & listened) - listening:
             return f"doesn't listen on port {min(missing)}"

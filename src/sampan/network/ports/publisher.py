@@ -302,7 +302,7 @@ def _serves(held: Reservation, container_port: int, request: PortRequest) -> boo
     if request.host_port and not request.host_port_end > request.host_port:
         return held.port == request.host_port
     in_range = not request.host_port or request.host_port <= held.port <= request.host_port_end
-    return in_range and container_port == request.container_port
+    return in_range and (request.is_slot or container_port == request.container_port)
 
 
 def _count_choices(request: PortRequest) -> int:

@@ -33,6 +33,7 @@ from sampan.engine.containers.spec.seccomp_choice import BUILTIN, UNCONFINED
 from sampan.engine.containers.spec.user_namespace import NO_REMAPPING, Remapping
 from sampan.engine.containers.verb import ContainerVerb
 from sampan.engine.definitions.own_settings import read_own_settings
+from sampan.engine.domains.targets import list_domain_warnings
 from sampan.engine.sockets.container_sockets import ContainerSockets
 from sampan.engine.volumes import Volumes
 from sampan.errors import InvalidArgument, SystemFailed
@@ -136,6 +137,7 @@ class Creator(ContainerVerb, kw_only=True):
         if container.host.NetworkMode == HOST and container.host.PortBindings:
             warnings.append("Published ports are discarded when using host network mode")
         warnings += [*foreign, *check_labels(container.given_labels, CONTAINER)]
+        warnings += list_domain_warnings(container)
         warnings += list_ignored(image.spec.config.Labels, container.own_labels) if image else []
         return PlannedContainer(replace(container, name=wanted_name), plans, warnings)
 

@@ -19,13 +19,13 @@ from msgspec.structs import replace
 from sampan import errors
 from sampan.engine.containers.create.links import make_link_rules
 from sampan.engine.containers.create.network_plan import find_network, make_endpoint_request
-from sampan.engine.containers.create.ports import list_port_requests
 from sampan.engine.containers.create.validate import parse_container_mode
 from sampan.engine.containers.record import BESIDE, RETIRED, Container, NetworkMembership
 from sampan.engine.containers.registry import ContainerRegistry
 from sampan.engine.containers.run.dependencies import find_network_owner
 from sampan.engine.containers.spec.user_namespace import NO_REMAPPING, Remapping
 from sampan.engine.containers.verb import ContainerVerb
+from sampan.engine.domains.targets import DomainClaims, check_reachable, list_all_requests
 from sampan.errors import Conflict, Denied, InvalidArgument, NotFound, SampanError
 from sampan.lib.log import fields
 from sampan.network.endpoints import find_gateway_endpoint
@@ -69,6 +69,7 @@ def get_running_target(registry: ContainerRegistry, name: str, what: str) -> Con
 class Networking(ContainerVerb, kw_only=True):
     service: NodeNetworking
     remapping: Remapping = NO_REMAPPING
+    _domains: DomainClaims = field(default_factory=DomainClaims)
 
     # --- start ------------------------------------------------------------------------------------
 
@@ -76,13 +77,16 @@ class Networking(ContainerVerb, kw_only=True):
         """Make the sandbox, join every network, publish the ports; on failure nothing is left."""
         name = parse_container_mode(container.host.NetworkMode)
         if name is not None:
+            check_reachable(container, None)
             if self.registry.get(name).id == container.id:
                 raise Conflict("cannot join own network namespace")
             target = get_running_target(self.registry, name, "network namespace")
             return Connected(netns=f"/proc/{target.state.pid}/ns/net")
+        self._domains.claim(container, self.registry)
         try:
             return await self._connect(container)
         except BaseException:
+            self._domains.release(container)
             await self.service.destroy_sandbox(container.id)
             raise
 
@@ -109,6 +113,7 @@ class Networking(ContainerVerb, kw_only=True):
             await self.service.create_sandbox(
                 container.id, dns=unmade.dns, sees_rules=unmade.sees_rules, make=unmade.make
             )
+        check_reachable(container, _find_outward(networks))
         ports = () if _is_withheld(container) else await self.publish_ports(container, networks)
         if self.service.needs_link_rules:
             await self._allow_links(replace(container, networks=networks))
@@ -162,10 +167,8 @@ class Networking(ContainerVerb, kw_only=True):
         self, container: Container, networks: Mapping[str, NetworkMembership]
     ) -> tuple[PublishedPort, ...]:
         """Publish the container's ports through the one of `networks` that leads outside."""
-        wanted = list(list_port_requests(container.config, container.host))
-        endpoint = find_outward_endpoint(
-            [one.endpoint for one in networks.values() if one.endpoint]
-        )
+        wanted = list(list_all_requests(container))
+        endpoint = _find_outward(networks)
         if not wanted or endpoint is None:
             return ()
         try:
@@ -184,6 +187,7 @@ class Networking(ContainerVerb, kw_only=True):
         """Remove the sandbox of a run, given the record from before its end. Idempotent."""
         if parse_container_mode(container.host.NetworkMode) is not None:
             return
+        self._domains.release(container)
         await self.service.destroy_sandbox(container.id)
         for attachment in container.networks.values():
             if attachment.endpoint is not None:
@@ -229,6 +233,10 @@ def _can_change_rules(host: HostSettings) -> bool:
     """Return whether programs in the container can list and change its firewall rules."""
     added = {name.upper().removeprefix("CAP_") for name in host.CapAdd or ()}
     return host.Privileged or bool(added & {"ALL", "NET_ADMIN"})
+
+
+def _find_outward(networks: Mapping[str, NetworkMembership]) -> SandboxEndpoint | None:
+    return find_outward_endpoint([one.endpoint for one in networks.values() if one.endpoint])
 
 
 def find_outward_endpoint(endpoints: list[SandboxEndpoint]) -> SandboxEndpoint | None:

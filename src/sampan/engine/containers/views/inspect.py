@@ -11,6 +11,7 @@ from sampan.engine.containers.run.dependencies import find_network_owner
 from sampan.engine.containers.run.rootfs import RootFilesystems
 from sampan.engine.containers.verb import ContainerVerb
 from sampan.engine.containers.views.parts import health_view, mount_views, network_views
+from sampan.engine.domains.targets import list_shown_ports
 from sampan.engine.images.platforms import find_manifest
 from sampan.errors import NotFound
 from sampan.lib.go import gotime
@@ -151,7 +152,7 @@ def network_settings(container: Container) -> NetworkSettingsView:
     return NetworkSettingsView(
         SandboxID=container.id if container.sandbox else "",
         SandboxKey=container.sandbox,
-        Ports=ports.describe_bindings(container.ports, declared),
+        Ports=ports.describe_bindings(list_shown_ports(container), declared),
         EndpointID=bridge.EndpointID,
         Gateway=bridge.Gateway,
         GlobalIPv6Address=bridge.GlobalIPv6Address,

@@ -14,6 +14,7 @@ from sampan.engine.containers.record import HEALTH_NONE, Container
 from sampan.engine.containers.verb import ContainerVerb
 from sampan.engine.containers.views.parts import format_status
 from sampan.engine.containers.views.rows import ContainerRow, summarise_row
+from sampan.engine.domains.targets import list_shown_ports
 from sampan.engine.images.platforms import find_manifest
 from sampan.errors import InvalidArgument, NotFound
 from sampan.lib.go import gotime
@@ -34,7 +35,7 @@ _FACTS: dict[str, Callable[[Container], Iterable[object]]] = {
     "status": lambda one: [one.state.status],
     "health": lambda one: [one.state.health.status if one.state.health else HEALTH_NONE],
     "exited": lambda one: [one.state.exit_code] if one.state.status == "exited" else [],
-    "publish": lambda one: [(port.host_port, port.proto) for port in one.ports],
+    "publish": lambda one: [(port.host_port, port.proto) for port in list_shown_ports(one)],
     "expose": lambda one: ports.list_exposed(one.config, one.host),
     "is-task": lambda one: ["true", "1"] if TASK_LABEL in one.own_labels else ["false", "0"],
     "isolation": lambda _: ["default", "process"],  # the other kinds are Windows'

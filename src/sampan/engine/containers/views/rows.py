@@ -5,6 +5,7 @@ from typing import NamedTuple
 from sampan.engine.containers.create import ports
 from sampan.engine.containers.record import Container
 from sampan.engine.containers.views import parts as views
+from sampan.engine.domains.targets import list_shown_ports
 from sampan.lib.go import gotime
 from sampan.wire.container_views import (
     ContainerSummary,
@@ -62,7 +63,8 @@ def _summarise_health(container: Container) -> HealthSummary:
 def _list_ports(container: Container) -> list[Port]:
     if not container.sandbox:
         return []
-    published = {(port.container_port, port.proto) for port in container.ports}
+    shown = list_shown_ports(container)
+    published = {(port.container_port, port.proto) for port in shown}
     found = [
         Port(
             IP=port.host_ip,
@@ -70,7 +72,7 @@ def _list_ports(container: Container) -> list[Port]:
             PublicPort=port.host_port,
             Type=port.proto,
         )
-        for port in container.ports
+        for port in shown
     ]
     declared = ports.list_exposed(container.config, container.host) if container.networks else []
     found += [

@@ -1,0 +1,1 @@
+"""Domains with HTTPS: from a container's label to a site of a real Caddy."""

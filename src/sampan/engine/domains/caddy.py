@@ -1,0 +1,182 @@
+"""Run Caddy: as `nobody`, outliving the daemon, and with nothing of the distribution's set-up.
+
+    <data-root>/domains/caddy/    its working directory, by which the next daemon finds it
+        Caddyfile  own/           written by the engine
+        storage/                  Caddy's: certificates, accounts and its own authority
+        run/                      Caddy's: its admin socket and its logs
+
+It isn't the user `caddy`: a second Caddy of the same user could silently share its ports.
+All methods block.
+"""
+
+import logging
+import os
+import re
+import select
+import signal
+import subprocess
+from contextlib import suppress
+from pathlib import Path
+
+from sampan.engine.domains.sites import ADMIN, HOME, STORAGE
+from sampan.engine.domains.targets import WEB_PORTS
+from sampan.errors import Unavailable
+from sampan.lib import needs
+from sampan.lib.atomicfile import write_atomic
+from sampan.lib.log import fields
+from sampan.network.ports.portmap import PortTaken, bind_port, find_listener
+
+log = logging.getLogger(__name__)
+
+NOBODY = 65534
+_AS_NOBODY = (
+    *(f"--reuid={NOBODY}", f"--regid={NOBODY}", "--clear-groups", "--no-new-privs"),
+    *("--inh-caps=-all,+net_bind_service", "--ambient-caps=+net_bind_service"),
+)
+_PASSED_ON = ("PATH", "HTTPS_PROXY", "https_proxy", "NO_PROXY", "no_proxy", "SSL_CERT_FILE")
+_COMMAND_S, _END_S = 60, 3
+_KEEPS_STREAMS_SINCE = (2, 7)
+_PACKAGED_FILE = Path("/etc/caddy/Caddyfile")
+_WELCOME_PAGE = ":80 { root * /usr/share/caddy file_server }"
+
+
+class CaddyRefused(Unavailable):
+    """A command of Caddy has failed; the message is its last line."""
+
+
+class Caddy:
+    def __init__(self, folder: Path) -> None:
+        self.folder = folder
+        self._versions: dict[str, tuple[int, ...]] = {}
+
+    def find_pid(self) -> int:
+        """Return the pid of this engine's Caddy, whichever daemon has started it; 0 for none."""
+        for process in Path("/proc").glob("[0-9]*"):
+            with suppress(OSError):  # it has ended
+                if (process / "cwd").readlink() == self.folder:
+                    words = (process / "cmdline").read_bytes().split(b"\0")
+                    if f"{HOME}/Caddyfile".encode() in words and {b"run", b"start"} & set(words):
+                        return int(process.name)
+        return 0
+
+    def inspect_program(self) -> tuple[str, bool]:
+        """Return a text that changes with an upgrade of Caddy, and whether this version can keep
+        WebSockets open through a reload. Raises Unavailable.
+        """
+        program = _get_program(needs.CADDY)
+        key = f"{program} {Path(program).stat().st_mtime_ns}"
+        if key not in self._versions:
+            found = re.match(r"v?(\d+)\.(\d+)", self._run("version"))
+            self._versions[key] = (int(found[1]), int(found[2])) if found else (0,)
+        return key, self._versions[key] >= _KEEPS_STREAMS_SINCE
+
+    def prepare(self) -> None:
+        """Make the folders, and give Caddy its files: a restore may have brought them."""
+        self.folder.parent.mkdir(mode=0o700, exist_ok=True)
+        self.folder.parent.chmod(0o700)
+        (self.folder / "own").mkdir(parents=True, exist_ok=True)
+        self.folder.chmod(0o755)
+        for name in (STORAGE, "run"):
+            (self.folder / name).mkdir(mode=0o700, exist_ok=True)
+            for _, _, files, held in os.fwalk(self.folder / name):  # follows no link
+                os.fchown(held, NOBODY, NOBODY)
+                for file in files:
+                    os.chown(file, NOBODY, NOBODY, dir_fd=held, follow_symlinks=False)
+
+    def validate(self, text: str) -> None:
+        """Raise CaddyRefused if Caddy wouldn't take this configuration."""
+        self._run("validate", *self._write("candidate", text))
+
+    def start(self, text: str) -> None:
+        """Start Caddy, and wait until it serves. Raises Unavailable."""
+        _stop_welcome_page()
+        for port in WEB_PORTS:
+            _check_free(port)
+        (self.folder / "run/admin.sock").unlink(missing_ok=True)
+        self._run("start", *self._write("Caddyfile", text))
+        log.info(fields("caddy.started"))
+
+    def reload(self, text: str) -> None:
+        """Change the running configuration, and try all certificates again. Raises CaddyRefused."""
+        self._run("reload", *self._write("Caddyfile", text), "--address", ADMIN, "--force")
+        log.info(fields("caddy.reloaded"))
+
+    def stop(self) -> None:
+        """End Caddy, if it runs; open requests get a few seconds."""
+        if not (pid := self.find_pid()):
+            return
+        with suppress(ProcessLookupError), open(os.pidfd_open(pid)) as process:  # noqa: PTH123
+            ended = select.poll()
+            ended.register(process, select.POLLIN)
+            for number in (signal.SIGTERM, signal.SIGKILL):
+                signal.pidfd_send_signal(process.fileno(), number)
+                if ended.poll(_END_S * 1000):
+                    break
+        log.info(fields("caddy.stopped"))
+
+    def _write(self, name: str, text: str) -> tuple[str, ...]:
+        """Write a configuration, and return the options that name it."""
+        write_atomic(self.folder / name, text.encode(), mode=0o644, durable=False)
+        return "--config", f"{HOME}/{name}", "--adapter", "caddyfile"
+
+    def _run(self, verb: str, *words: str) -> str:
+        """Run a command of Caddy and return its output. A started Caddy keeps that file open."""
+        program = [_get_program(needs.SETPRIV), *_AS_NOBODY, _get_program(needs.CADDY)]
+        environment = {name: os.environ[name] for name in _PASSED_ON if name in os.environ}
+        path = self.folder / ("start.log" if verb == "start" else "command.log")
+        with path.open("wb") as output:
+            try:
+                status = subprocess.run(
+                    [*program, verb, *words],
+                    cwd=self.folder,
+                    env={**environment, "HOME": f"{HOME}/run"},
+                    stdin=subprocess.DEVNULL,
+                    stdout=output,
+                    stderr=output,
+                    start_new_session=True,
+                    timeout=_COMMAND_S,
+                    check=False,
+                ).returncode
+            except subprocess.TimeoutExpired as error:
+                raise Unavailable(f"caddy {verb} took more than {_COMMAND_S} s") from error
+        said = path.read_text(errors="replace")
+        if status:
+            raise CaddyRefused(_find_reason(said) or f"caddy {verb} ended with status {status}")
+        return said
+
+
+def _find_reason(output: str) -> str:
+    """Return the first line of a failed command that is no entry of Caddy's JSON log."""
+    plain = (line for line in output.splitlines() if line and not line.startswith("{"))
+    return next(plain, output.strip().rpartition("\n")[2]).removeprefix("Error: ")
+
+
+def _get_program(need: needs.Need) -> str:
+    if not (found := need.find()):
+        raise Unavailable(f"{need.name} is missing", hint=need.hint())
+    return found
+
+
+def _check_free(port: int) -> None:
+    """Raise PortTaken or Unavailable, with the program that has the port."""
+    if owner := find_listener("tcp", port):
+        hint = "systemctl disable --now caddy" if owner.startswith("caddy ") else ""
+        raise Unavailable(f"port {port} is taken by {owner}", hint=hint)
+    try:
+        bind_port("tcp", "0.0.0.0", port).close()
+    except OSError as error:
+        raise PortTaken("tcp", "0.0.0.0", port, (error.strerror or "").lower()) from error
+
+
+def _stop_welcome_page() -> None:
+    """Disable the service that Caddy's package has started, if it only shows its welcome page."""
+    with suppress(OSError, subprocess.SubprocessError):  # `_check_free` then names it
+        found = re.fullmatch(r"caddy \(pid (\d+)\)", find_listener("tcp", WEB_PORTS[0]))
+        if not found or "/caddy.service\n" not in Path(f"/proc/{found[1]}/cgroup").read_text():
+            return
+        words = re.sub(r"#.*", "", _PACKAGED_FILE.read_text(errors="replace")).split()
+        command = Path(f"/proc/{found[1]}/cmdline").read_bytes()
+        if " ".join(words) == _WELCOME_PAGE and command.endswith(bytes(_PACKAGED_FILE) + b"\0"):
+            disabling = ["systemctl", "disable", "--now", "caddy.service"]
+            subprocess.run(disabling, check=True, capture_output=True, timeout=_COMMAND_S)
+            log.info(fields("caddy.welcome_page_stopped"))

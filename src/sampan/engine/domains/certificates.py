@@ -1,0 +1,119 @@
+"""Tell which certificate a site has, and in plain words why it lacks one or isn't renewed.
+
+Caddy has no interface for that, so its storage and its log are read. Both are written by a program
+that faces the internet: no link in them leads out, and only so many bytes are read. Blocks.
+"""
+
+import os
+from contextlib import suppress
+from datetime import UTC, datetime, timedelta
+from pathlib import Path
+
+import msgspec
+from cryptography import x509
+from msgspec import Struct
+
+from sampan.engine.domains.settings import DomainSettings
+from sampan.engine.domains.sites import CERTIFICATE_LOG, STORAGE, Site
+from sampan.linux.beneath import open_regular_beneath
+
+_MOST_BYTES = 1 << 20
+_INTERNAL_ISSUER = "local"  # its folder in the storage
+_OWN_WARNING = timedelta(days=14)
+_OVERDUE_SHARE = 6  # Caddy renews in the last third of a lifetime; this is the last sixth
+# The types of ACME's problems (RFC 8555, 6.7), and then Caddy's own words; the first match counts.
+_CAUSES = {
+    "error:dns": "the name has no address in DNS",
+    "error:connection": "the name doesn't lead here, or a firewall closes the ports 80 and 443",
+    "error:unauthorized": "the name doesn't lead here: another server answers",
+    "error:tls": "the name doesn't lead here: another server answers",
+    "error:caa": "a CAA record in DNS forbids this authority",
+    "error:rateLimited": "the authority's limit is reached",
+    "error:rejectedIdentifier": "the authority doesn't sign for this name",
+    "x509:": "the authority's own certificate isn't trusted",
+    "performing request": "the authority can't be reached",
+}
+
+
+class CertificateState(Struct, frozen=True):
+    """`expires` is None without a certificate."""
+
+    issuer: str = ""
+    expires: datetime | None = None
+    error: str = ""
+
+
+class _LogEntry(Struct):
+    level: str = ""
+    msg: str = ""
+    identifier: str = ""
+    error: str = ""
+
+
+class CertificateReader:
+    """One look at Caddy's folder."""
+
+    def __init__(self, folder: Path, settings: DomainSettings) -> None:
+        self._folder, self._settings = folder, settings
+        self._errors: dict[str, str] = {}
+        for line in self._read(CERTIFICATE_LOG).splitlines():
+            with suppress(msgspec.DecodeError):  # a line that is being written
+                self._note(msgspec.json.decode(line, type=_LogEntry))
+
+    def _note(self, entry: _LogEntry) -> None:
+        if entry.identifier and entry.level == "error":
+            self._errors[entry.identifier] = entry.error
+        elif entry.msg.endswith("successfully"):
+            self._errors.pop(entry.identifier, None)
+
+    def describe(self, name: str, site: Site) -> CertificateState:
+        own = site.files.certificate if site.files else ""
+        found = [one for one in map(self._load, [own] if own else self._list_stored(name)) if one]
+        error = "" if own else explain_failure(self._errors.get(name, ""))
+        if not found:
+            return CertificateState(error=error)
+        leaf = max(found, key=lambda one: one.not_valid_after_utc)
+        expires = leaf.not_valid_after_utc
+        left, life = expires - datetime.now(UTC), expires - leaf.not_valid_before_utc
+        if left > life / 2:  # so the failure is older than this certificate
+            error = ""
+        elif own and left < min(_OWN_WARNING, life / _OVERDUE_SHARE):
+            error = f"your certificate file is valid only until {expires:%Y-%m-%d}"
+        elif left < life / _OVERDUE_SHARE and not (error or self._settings.is_internal(name)):
+            error = f"its renewal is overdue: it is valid only until {expires:%Y-%m-%d}"
+        return CertificateState(_name_issuer(leaf), expires, error)
+
+    def _list_stored(self, name: str) -> list[str]:
+        """Return the paths at which the name's authorities may have stored its certificate."""
+        with suppress(OSError):
+            return [
+                f"{STORAGE}/certificates/{issuer.name}/{name}/{name}.crt"
+                for issuer in (self._folder / STORAGE / "certificates").iterdir()
+                if (issuer.name == _INTERNAL_ISSUER) == self._settings.is_internal(name)
+            ]
+        return []
+
+    def _load(self, path: str) -> x509.Certificate | None:
+        with suppress(ValueError):
+            return x509.load_pem_x509_certificate(self._read(path))
+        return None
+
+    def _read(self, path: str) -> bytes:
+        """Return the end of one of Caddy's files; nothing if it can't be read."""
+        with suppress(OSError), os.fdopen(open_regular_beneath(self._folder, path), "rb") as file:
+            file.seek(max(os.fstat(file.fileno()).st_size - _MOST_BYTES, 0))
+            return file.read(_MOST_BYTES)
+        return b""
+
+
+def explain_failure(error: str) -> str:
+    """Return the cause of an ACME failure in plain words, followed by the authority's."""
+    cause = next((words for mark, words in _CAUSES.items() if mark in error), "")
+    detail = " ".join(error.partition(" - ")[2].split() or error.split())[:300]
+    return f"{cause} ({detail})" if cause else detail
+
+
+def _name_issuer(leaf: x509.Certificate) -> str:
+    kinds = (x509.NameOID.ORGANIZATION_NAME, x509.NameOID.COMMON_NAME)
+    names = (str(one.value) for kind in kinds for one in leaf.issuer.get_attributes_for_oid(kind))
+    return next(names, "unnamed authority")

@@ -1,0 +1,42 @@
+"""The daemon's setting `domains`."""
+
+import re
+from collections.abc import Mapping
+
+from msgspec import Struct
+
+from sampan.errors import InvalidArgument
+
+INTERNAL = "internal"
+# Values become words of a Caddyfile: no spaces, quotes or braces.
+_FORMS = {
+    "email": (r"[\w.+=-]+@[\w.-]+", "a mail address"),
+    "acme": (rf"{INTERNAL}|https://[\w.:/%~@+=\[\]-]+", f"an https:// address, or {INTERNAL}"),
+    "acme-root": (r"/.*", "the absolute path of a certificate"),
+    "folder": (r"/.*", "an absolute path"),
+}
+
+
+class DomainSettings(Struct, frozen=True):
+    """`acme_root` signs the ACME server's certificate; `folder` has the administrator's files."""
+
+    email: str = ""
+    acme: str = ""
+    acme_root: str = ""
+    folder: str = ""
+
+    def is_internal(self, name: str) -> bool:
+        """Return whether Caddy's own authority signs for the name."""
+        private = (".localhost", ".internal", ".local", ".home.arpa")
+        return self.acme == INTERNAL or f".{name}".endswith(private)
+
+
+def parse_settings(setting: Mapping[str, str], folder: str = "") -> DomainSettings:
+    """Parse the setting, with a default for its `folder`. Raises InvalidArgument."""
+    for key, text in setting.items():
+        if key not in _FORMS:
+            raise InvalidArgument(f"domains has no setting {key}: it has {', '.join(_FORMS)}")
+        if text and not re.fullmatch(_FORMS[key][0], text):
+            raise InvalidArgument(f"invalid domains setting {key}={text}: use {_FORMS[key][1]}")
+    given = {key.replace("-", "_"): text for key, text in setting.items() if text}
+    return DomainSettings(**{"folder": folder, **given})

@@ -1,0 +1,130 @@
+"""The way from Caddy to a container with a domain: a hidden published port on loopback.
+
+    client -> Caddy on the host -> 127.x.y.z:920, :921, ... -> each replica's own port
+
+The address derives from the name, and a replica takes its first free port, its *slot*. A slot
+passes to the successor in a rolling update like any published port, and its rule needs no daemon.
+So neither an update nor a restart touches Caddy, whose reload would cut all WebSockets.
+
+Slots are privileged ports, so that no account can take a stopped site's place.
+"""
+
+import zlib
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+
+from sampan.engine.containers.create.ports import list_exposed, list_port_requests
+from sampan.engine.containers.create.validate import parse_container_mode
+from sampan.engine.containers.record import Container
+from sampan.engine.containers.registry import ContainerRegistry
+from sampan.errors import Conflict, InvalidArgument
+from sampan.lib.domain_names import parse_domains
+from sampan.lib.labels import BACKUP_TRIAL, COMPOSE, DOMAIN
+from sampan.network.model import HOST, OVERLAY, PortRequest, PublishedPort, SandboxEndpoint
+
+WEB_PORTS = (80, 443)
+SLOTS = range(920, 984)  # unassigned, but for a few on 127.0.0.1
+
+
+def list_domains(container: Container) -> dict[str, int]:
+    """Return the container's port for each name that it serves; copies of it serve none."""
+    labels = container.own_labels
+    if DOMAIN not in labels or BACKUP_TRIAL in labels or labels.get(f"{COMPOSE}oneoff") == "True":
+        return {}
+    ports = [port for port, way in list_exposed(container.config, container.host) if way == "tcp"]
+    usual = ports[0] if len(ports) == 1 else 80
+    with suppress(ValueError):  # an older version has taken any text
+        return {name: port or usual for name, port in parse_domains(labels[DOMAIN]).items()}
+    return {}
+
+
+def derive_address(name: str) -> str:
+    """Return the name's address, in 127.128.0.0/9."""
+    high, middle, low = zlib.crc32(name.encode()).to_bytes(4)[1:]
+    return f"127.{high | 128}.{middle}.{low % 254 + 1}"
+
+
+def list_all_requests(container: Container) -> Iterator[PortRequest]:
+    """Yield the ports to publish for a container: the user's, and a slot for each domain."""
+    yield from list_port_requests(container.config, container.host)
+    for name, port in list_domains(container).items():
+        yield PortRequest("tcp", port, derive_address(name), SLOTS[0], SLOTS[-1], is_slot=True)
+
+
+def list_shown_ports(container: Container) -> tuple[PublishedPort, ...]:
+    """Return the published ports without the slots."""
+    if not any(port.host_port in SLOTS for port in container.ports):
+        return container.ports
+    hidden = set(map(derive_address, list_domains(container)))
+    return tuple(port for port in container.ports if port.host_ip not in hidden)
+
+
+def list_upstreams(container: Container, name: str) -> list[str]:
+    """Return the `HOST:PORT` at which a running container serves the name."""
+    if container.host.NetworkMode == HOST:
+        return [f"localhost:{list_domains(container)[name]}"] if container.state.pid else []
+    address = derive_address(name)
+    return [f"{address}:{port.host_port}" for port in container.ports if port.host_ip == address]
+
+
+def check_reachable(container: Container, outward: SandboxEndpoint | None) -> None:
+    """Raise InvalidArgument if Caddy can't reach a container by its `outward` endpoint."""
+    ports, mode = list_domains(container).values(), container.host.NetworkMode
+    if parse_container_mode(mode) is not None:
+        why = "uses another's network: give the label to that container"
+    elif mode == HOST:
+        why = "uses the host's network, where Caddy needs the ports 80 and 443: name another port"
+        why = why if set(ports) & set(WEB_PORTS) else ""
+    elif outward is None or not (outward.host_interface or outward.driver == OVERLAY):
+        why = "is on no bridge network that leads outside"
+    else:
+        why = ""
+    if ports and why:
+        raise InvalidArgument(f"label {DOMAIN} can't work: container {container.name} {why}")
+
+
+class DomainClaims:
+    """Keeps a name in one project, from a container's start to its end, like a published port.
+
+    Containers outside of Compose count as one project, so that they can be replicas too.
+    """
+
+    def __init__(self) -> None:
+        self._claimed: dict[str, Container] = {}  # by id; their records may not say "running" yet
+
+    def claim(self, container: Container, registry: ContainerRegistry) -> None:
+        """Raise Conflict if another project has one of the starting container's names."""
+        if not (names := list_domains(container)):
+            return
+        addresses = {derive_address(name): name for name in names}
+        for other in [*self._claimed.values(), *registry.list()]:
+            for name in list_domains(other):
+                if (twin := addresses.get(derive_address(name), name)) != name:  # one in 8 million
+                    raise Conflict(f"one engine can't serve both {twin} and {name}")
+                is_active = other.state.running or other.id in self._claimed
+                if name in names and is_active and _get_project(other) != _get_project(container):
+                    raise DomainTaken(name, other)
+        self._claimed[container.id] = container
+
+    def release(self, container: Container) -> None:
+        self._claimed.pop(container.id, None)
+
+
+class DomainTaken(Conflict):
+    def __init__(self, name: str, holder: Container) -> None:
+        project = _get_project(holder)
+        owner = f"project {project}" if project else f"container {holder.name}"
+        super().__init__(f"domain {name} belongs to {owner}", hint="stop that, or use another name")
+
+
+def _get_project(container: Container) -> str:
+    return container.own_labels.get(f"{COMPOSE}project", "")
+
+
+def group_by_name(containers: Sequence[Container]) -> dict[str, list[Container]]:
+    """Return the containers of each name, running or not."""
+    found: dict[str, list[Container]] = {}
+    for container in containers:
+        for name in list_domains(container):
+            found.setdefault(name, []).append(container)
+    return found
