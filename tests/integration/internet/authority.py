@@ -8,6 +8,7 @@ import json
 import os
 import ssl
 import subprocess
+import time
 from contextlib import ExitStack, closing, contextmanager, suppress
 
 import trustme
@@ -115,7 +116,10 @@ class WebServer(Server):
         return next((one for one in self.call("GET", "/sampan/domains") if one["Name"] == name), {})
 
     def await_error(self, name, text):
-        eventually(lambda: text in self.describe(name).get("Error", ""))
+        with suppress(AssertionError):
+            eventually(lambda: text in self.describe(name).get("Error", "") or time.sleep(0.1))
+            return
+        assert text in self.describe(name)["Error"]
 
     def count_reloads(self):
         """Return how often Caddy was reloaded or started, after the engine's pending round."""

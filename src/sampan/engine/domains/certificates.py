@@ -45,6 +45,7 @@ class CertificateState(Struct, frozen=True):
 
 class _LogEntry(Struct):
     level: str = ""
+    logger: str = ""
     msg: str = ""
     identifier: str = ""
     error: str = ""
@@ -56,15 +57,20 @@ class CertificateReader:
     def __init__(self, folder: Path, settings: DomainSettings) -> None:
         self._folder, self._settings = folder, settings
         self._errors: dict[str, str] = {}
+        self._challenges: dict[str, str] = {}
         for line in self._read(CERTIFICATE_LOG).splitlines():
             with suppress(msgspec.DecodeError):  # a line that is being written
                 self._note(msgspec.json.decode(line, type=_LogEntry))
 
     def _note(self, entry: _LogEntry) -> None:
-        if entry.identifier and entry.level == "error":
-            self._errors[entry.identifier] = entry.error
+        name = entry.identifier
+        if entry.msg == "validating authorization":  # another kind of challenge may still pass
+            self._challenges[name] = entry.error
+        elif entry.level == "error" and entry.logger in {"tls.obtain", "tls.renew"}:
+            has_no_cause = "no solvers available" in entry.error  # all challenges have failed
+            self._errors[name] = (has_no_cause and self._challenges.get(name)) or entry.error
         elif entry.msg.endswith("successfully"):
-            self._errors.pop(entry.identifier, None)
+            self._errors.pop(name, None)
 
     def describe(self, name: str, site: Site) -> CertificateState:
         own = site.files.certificate if site.files else ""

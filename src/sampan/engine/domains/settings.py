@@ -8,6 +8,8 @@ from msgspec import Struct
 from sampan.errors import InvalidArgument
 
 INTERNAL = "internal"
+# Named, since Caddy would else try a second authority, whose failure hides the first one's.
+LETS_ENCRYPT = "https://acme-v02.api.letsencrypt.org/directory"
 # Values become words of a Caddyfile: no spaces, quotes or braces.
 _FORMS = {
     "email": (r"[\w.+=-]+@[\w.-]+", "a mail address"),
@@ -21,7 +23,7 @@ class DomainSettings(Struct, frozen=True):
     """`acme_root` signs the ACME server's certificate; `folder` has the administrator's files."""
 
     email: str = ""
-    acme: str = ""
+    acme: str = LETS_ENCRYPT
     acme_root: str = ""
     folder: str = ""
 

@@ -32,7 +32,7 @@ output file {HOME}/{CERTIFICATE_LOG} {{
 roll_size 1MiB
 roll_keep 1
 }}
-include tls.obtain tls.renew
+include tls.obtain tls.renew tls.issuance http.acme_client
 }}"""
 # Requests wait for a container that is restarting. Without kept connections, the request after an
 # update's switch goes to the new container, and none meets a connection that the old one closes.

@@ -20,10 +20,14 @@ from sampan.engine.containers.registry import ContainerRegistry
 from sampan.errors import Conflict, InvalidArgument
 from sampan.lib.domain_names import parse_domains
 from sampan.lib.labels import BACKUP_TRIAL, COMPOSE, DOMAIN
+from sampan.lib.needs import CADDY
+from sampan.linux.privileges import read_privileges
+from sampan.linux.sysctl import read_sysctl
 from sampan.network.model import HOST, OVERLAY, PortRequest, PublishedPort, SandboxEndpoint
 
 WEB_PORTS = (80, 443)
 SLOTS = range(920, 984)  # unassigned, but for a few on 127.0.0.1
+_FIRST_OPEN_PORT = "net/ipv4/ip_unprivileged_port_start"
 
 
 def list_domains(container: Container) -> dict[str, int]:
@@ -67,10 +71,20 @@ def list_upstreams(container: Container, name: str) -> list[str]:
     return [f"{address}:{port.host_port}" for port in container.ports if port.host_ip == address]
 
 
+def list_domain_warnings(container: Container) -> list[str]:
+    if list_domains(container) and not CADDY.find():
+        return [f"label {DOMAIN} needs Caddy; {CADDY.hint()}"]
+    return []
+
+
 def check_reachable(container: Container, outward: SandboxEndpoint | None) -> None:
     """Raise InvalidArgument if Caddy can't reach a container by its `outward` endpoint."""
     ports, mode = list_domains(container).values(), container.host.NetworkMode
-    if parse_container_mode(mode) is not None:
+    if not ports:
+        return
+    if read_privileges().is_rootless and int(read_sysctl(_FIRST_OPEN_PORT)) > WEB_PORTS[0]:
+        why = "is rootless: as root, run sysctl net.ipv4.ip_unprivileged_port_start=80"
+    elif parse_container_mode(mode) is not None:
         why = "uses another's network: give the label to that container"
     elif mode == HOST:
         why = "uses the host's network, where Caddy needs the ports 80 and 443: name another port"
@@ -79,7 +93,7 @@ def check_reachable(container: Container, outward: SandboxEndpoint | None) -> No
         why = "is on no bridge network that leads outside"
     else:
         why = ""
-    if ports and why:
+    if why:
         raise InvalidArgument(f"label {DOMAIN} can't work: container {container.name} {why}")
 
 
