@@ -21,7 +21,7 @@ APP = r"""
 mkdir /tmp/cgi-bin; cd /tmp; echo $VERSION $HOSTNAME >index.html
 printf '#!/bin/sh\necho; echo $HTTP_X_FORWARDED_FOR $HTTP_X_FORWARDED_PROTO' >cgi-bin/client
 printf '#!/bin/sh\nwhile read -r l; [ ${#l} -gt 1 ]; do :; done\n' >echo
-printf '%s\n' 'printf "HTTP/1.1 101 OK\r\nUpgrade: websocket\r\nConnection: upgrade\r\n\r\n"; cat' >>echo
+printf %s 'printf "HTTP/1.1 101 OK\r\nUpgrade: websocket\r\nConnection: upgrade\r\n\r\n";cat' >>echo
 chmod +x echo cgi-bin/client; nc -ll -p 81 -e ./echo &
 exec httpd -f -p ${PORT:-80}
 """

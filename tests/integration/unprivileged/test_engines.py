@@ -195,6 +195,20 @@ def test_containers_reach_the_host_but_not_its_loopback(rootless):
         assert "root:" in run(rootless, "--network=named", script=script)
 
 
+def test_a_domain_is_served_once_the_account_may_have_port_80(rootless):
+    words = ("run", "-d", "--name=site", "-l", "org.sampan.domain=site.localhost", *WEB)
+    assert "ip_unprivileged_port_start=80" in rootless.sampan(*words, check=False).stderr
+    rootless.administer("sysctl -q net.ipv4.ip_unprivileged_port_start=80")
+    try:
+        rootless.sampan("start", "site")
+        curl = ("curl", "-ks", "https://site.localhost/group")
+        eventually(lambda: "root:" in rootless.run(*curl, check=False).stdout)
+        assert "Caddy Local Authority" in rootless.sampan("domains").stdout
+    finally:
+        rootless.sampan("rm", "-f", "site")
+        rootless.administer("sysctl -q net.ipv4.ip_unprivileged_port_start=1024")
+
+
 def test_a_rolling_update_hands_the_port_over(rootless):
     service = {
         "image": BUSYBOX,
