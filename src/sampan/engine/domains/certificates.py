@@ -14,7 +14,7 @@ from cryptography import x509
 from msgspec import Struct
 
 from sampan.engine.domains.settings import DomainSettings
-from sampan.engine.domains.sites import CERTIFICATE_LOG, STORAGE, Site
+from sampan.engine.domains.sites import CERTIFICATE_LOG, STORAGE, DomainSite
 from sampan.linux.beneath import open_regular_beneath
 
 _MOST_BYTES = 1 << 20
@@ -72,7 +72,7 @@ class CertificateReader:
         elif entry.msg.endswith("successfully"):
             self._errors.pop(name, None)
 
-    def describe(self, name: str, site: Site) -> CertificateState:
+    def describe(self, name: str, site: DomainSite) -> CertificateState:
         own = site.files.certificate if site.files else ""
         found = [one for one in map(self._load, [own] if own else self._list_stored(name)) if one]
         error = "" if own else explain_failure(self._errors.get(name, ""))

@@ -19,13 +19,19 @@ from sampan.engine.containers.record import Container
 from sampan.engine.domains.caddy import Caddy, CaddyRefused
 from sampan.engine.domains.own_files import OwnFiles
 from sampan.engine.domains.settings import DomainSettings
-from sampan.engine.domains.sites import Site, SiteFiles, keep_slots, plan_sites, render_caddyfile
+from sampan.engine.domains.sites import (
+    DomainSite,
+    SiteFiles,
+    keep_slots,
+    plan_sites,
+    render_caddyfile,
+)
 from sampan.errors import InvalidArgument
 from sampan.lib.atomicfile import write_atomic
 
 
 class _Served(Struct, frozen=True):
-    sites: dict[str, Site] = {}
+    sites: dict[str, DomainSite] = {}
     caddyfile: str = ""
     program: str = ""
 
@@ -88,7 +94,7 @@ class DomainProxy:
         self.caddy.stop()
         self.pid = 0
 
-    def _add_files(self, name: str, own: OwnFiles, settings: DomainSettings) -> Site:
+    def _add_files(self, name: str, own: OwnFiles, settings: DomainSettings) -> DomainSite:
         """Return the site with its present files, or else with the last ones that were valid."""
         site, served = self.sites[name], self._served.sites.get(name)
         last = served.files if served else None

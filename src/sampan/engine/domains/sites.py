@@ -51,17 +51,19 @@ class SiteFiles(Struct, frozen=True):
     certificate: str = ""
 
 
-class Site(Struct, frozen=True):
+class DomainSite(Struct, frozen=True):
     """`files` is None while Caddy has refused all that the administrator wrote for this site."""
 
     upstreams: tuple[str, ...]
     files: SiteFiles | None = SiteFiles()
 
 
-Sites = Mapping[str, Site]  # by name
+Sites = Mapping[str, DomainSite]  # by name
 
 
-def plan_sites(known: Sites, containers: Mapping[str, Sequence[Container]]) -> dict[str, Site]:
+def plan_sites(
+    known: Sites, containers: Mapping[str, Sequence[Container]]
+) -> dict[str, DomainSite]:
     """Return the sites with the upstreams now in use. A new name needs a running container."""
     found = {}
     for name, some in sorted(containers.items()):
@@ -69,11 +71,11 @@ def plan_sites(known: Sites, containers: Mapping[str, Sequence[Container]]) -> d
         if name in known:
             found[name] = replace(known[name], upstreams=used or known[name].upstreams)
         elif used:
-            found[name] = Site(used)
+            found[name] = DomainSite(used)
     return found
 
 
-def keep_slots(known: Sites, wanted: Sites) -> dict[str, Site]:
+def keep_slots(known: Sites, wanted: Sites) -> dict[str, DomainSite]:
     """Return the wanted sites, each with its known upstreams if those include the wanted ones."""
     return {
         name: replace(site, upstreams=known[name].upstreams)
