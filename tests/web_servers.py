@@ -76,6 +76,14 @@ http_access allow all
 """
 
 
+def proxy_to(address):
+    """Return the content of an nginx `location` before a registry, as docs/hub.md has it."""
+    return f"""
+        proxy_pass http://{address}; proxy_http_version 1.1; proxy_request_buffering off;
+        proxy_set_header Host $http_host; proxy_set_header X-Forwarded-Proto $scheme;
+    """
+
+
 class _WebProgram(Program):
     def __init__(self, parent, name):
         self.folder = Path(tempfile.mkdtemp(prefix=f"{name}-", dir=parent))

@@ -114,7 +114,9 @@ async def make_core(
         ),
         image_users=ContainerImageUsers(registry),
         collector=GarbageCollector(
-            **storage.stores, active=lambda: trash.claimed() | registry.claimed() | trash.claimed()
+            **storage.stores,
+            active=lambda: trash.claimed() | registry.claimed() | trash.claimed(),
+            by_layer=[storage.documents("pushed")],
         ),
         trash=trash,
     )

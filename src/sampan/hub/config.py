@@ -130,6 +130,14 @@ class HubConfig(Struct, frozen=True, kw_only=True):
         return host.replace("0.0.0.0:", "127.0.0.1:").replace("[::]:", "[::1]:")
 
     @property
+    def registry_names(self) -> frozenset[str]:
+        """Every HOST:PORT under which a Dockerfile may name the hub's images."""
+        host, colon, port = self.registry.partition(":")
+        local = {"127.0.0.1", "localhost"}
+        names = {f"{one}{colon}{port}" for one in (local if host in local else [host])}
+        return frozenset({*names, urlsplit(self.public_url).netloc} - {""})
+
+    @property
     def upstreams(self) -> tuple[Upstream, ...]:
         """The registries that are mirrored, with their credentials. Raises InvalidArgument."""
         found = parse_upstreams(self.mirrors)

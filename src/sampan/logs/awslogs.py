@@ -3,15 +3,16 @@
 With a pattern, the lines up to the next match are one event. A line without text is no event.
 https://docs.aws.amazon.com/AmazonCloudWatchLogs/latest/APIReference/API_PutLogEvents.html
 
-The region comes from the options or AWS_REGION. Amazon's metadata services are never asked, neither
-for the region nor for keys (see awssign.py): `awslogs-credentials-endpoint`, which
-names a path on one of them, is refused.
+The region comes from the options or AWS_REGION, never from Amazon's metadata service; awssign.py
+finds the keys. `awslogs-credentials-endpoint` is refused.
 """
 
+import asyncio
 import json
 import os
 import re
 from collections.abc import AsyncGenerator, Iterator, Mapping
+from functools import cached_property
 from typing import Any
 from urllib.parse import urlsplit
 
@@ -146,6 +147,10 @@ def make_settings(options: Mapping[str, str], facts: tags.LogTagFacts) -> dict[s
 class AwsDestination(HttpDestination):
     _has_stream = False
 
+    @cached_property
+    def _keys(self) -> awssign.KeyFinder:
+        return awssign.KeyFinder()
+
     async def send(self, lines: list[QueuedLine]) -> AsyncGenerator[QueuedLine, None]:
         groups = list(self._group_lines(lines))
         if self.settings["pattern"] and len(groups) > 1:
@@ -217,6 +222,7 @@ class AwsDestination(HttpDestination):
         if self.settings["form"] and action == "PutLogEvents":
             headers["X-Amzn-Logs-Format"] = self.settings["form"]
         host = urlsplit(self.settings["url"]).netloc
-        headers |= awssign.sign(host, self.settings["region"], "logs", headers, body)
+        keys = await asyncio.to_thread(self._keys.find)
+        headers |= awssign.sign(keys, host, self.settings["region"], headers, body)
         status, said = await self.post(headers | {"Host": host}, body)
         return "" if status == 200 or "ResourceAlreadyExistsException" in said else said

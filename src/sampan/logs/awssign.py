@@ -2,20 +2,25 @@
 
 They are looked for with each request, since they may expire: in the environment (AWS_ACCESS_KEY_ID,
 AWS_SECRET_ACCESS_KEY, AWS_SESSION_TOKEN), which is the daemon's, then in the credentials file of
-AWS's tools, there under AWS_PROFILE. Without keys the request goes out unsigned, for the service to
-say so.
+AWS's tools, there under AWS_PROFILE. After that botocore, if it is installed, looks for a role of
+the instance or the task. Without keys the request goes out unsigned, for the service to say so.
 https://docs.aws.amazon.com/IAM/latest/UserGuide/create-signed-request.html
 """
 
+import configparser
 import os
 import time
+from contextlib import suppress
 from hashlib import sha256
 from hmac import digest
 from pathlib import Path
+from typing import Any
+
+Keys = tuple[str, str, str]  # the key's id, its secret and the session token; each may be empty
 
 
-def find_keys() -> tuple[str, str, str]:
-    """Return the key's id, its secret and the session token; each may be empty."""
+def find_keys() -> Keys:
+    """Return the keys in the environment or the credentials file. Blocks."""
     found = os.environ
     if found.get("AWS_ACCESS_KEY_ID") and found.get("AWS_SECRET_ACCESS_KEY"):
         token = found.get("AWS_SESSION_TOKEN", "")
@@ -23,35 +28,43 @@ def find_keys() -> tuple[str, str, str]:
     path = found.get("AWS_SHARED_CREDENTIALS_FILE") or (
         found.get("HOME", "/root") + "/.aws/credentials"
     )
-    values = read_profile(path, found.get("AWS_PROFILE") or "default")
+    profiles = configparser.RawConfigParser(strict=False, allow_no_value=True)
+    with suppress(OSError, configparser.Error):
+        text = Path(path).read_text(encoding="utf-8-sig", errors="replace")
+        profiles.read_file(map(str.strip, text.splitlines()))  # indented lines continue no value
+    profile = found.get("AWS_PROFILE") or "default"
     names = ("aws_access_key_id", "aws_secret_access_key", "aws_session_token")
-    identifier, secret, token = (values.get(name, "") for name in names)
+    identifier, secret, token = (profiles.get(profile, name, fallback="") or "" for name in names)
     return identifier, secret, token
 
 
-def read_profile(path: str, profile: str) -> dict[str, str]:
-    """Return the settings of one section of an AWS credentials file; none if unreadable."""
-    found: dict[str, str] = {}
-    inside = False
-    try:
-        with Path(path).open(encoding="utf-8", errors="replace") as source:
-            for line in source:
-                text = line.strip()
-                if text.startswith("["):
-                    inside = text.strip("[]").strip() == profile
-                elif inside and "=" in text and text[0] not in "#;":
-                    name, _, value = text.partition("=")
-                    found[name.strip().lower()] = value.strip()
-    except OSError:
-        return {}
-    return found
+class KeyFinder:
+    """Finds the keys of one log stream."""
+
+    _role: Any = None  # botocore's credentials, which renew themselves; it has no types
+
+    def find(self) -> Keys:
+        """Return the keys of `find_keys`, or else a role's. Blocks. Raises ConnectionError."""
+        if (keys := find_keys())[0]:
+            return keys
+        try:
+            from botocore.exceptions import BotoCoreError, ClientError
+            from botocore.session import Session
+        except ImportError:
+            return keys
+        try:
+            self._role = self._role or Session().get_credentials()
+            role = self._role and self._role.get_frozen_credentials()
+        except (BotoCoreError, ClientError) as error:
+            raise ConnectionError(f"no keys for AWS: {error}") from error
+        return (role.access_key, role.secret_key, role.token or "") if role else keys
 
 
 def sign(
-    authority: str, region: str, service: str, headers: dict[str, str], body: bytes
+    keys: Keys, authority: str, region: str, headers: dict[str, str], body: bytes
 ) -> dict[str, str]:
-    """Return the headers that sign a POST to `/`; none without keys."""
-    identifier, secret, token = find_keys()
+    """Return the headers that sign a POST to `/` of CloudWatch Logs; none without keys."""
+    identifier, secret, token = keys
     if not identifier:
         return {}
     moment = time.strftime("%Y%m%dT%H%M%SZ", time.gmtime())
@@ -60,7 +73,7 @@ def sign(
     names = ";".join(sorted(signed))
     lines = "".join(f"{name}:{signed[name]}\n" for name in sorted(signed))
     request = f"POST\n/\n\n{lines}\n{names}\n{sha256(body).hexdigest()}"
-    scope = f"{moment[:8]}/{region}/{service}/aws4_request"
+    scope = f"{moment[:8]}/{region}/logs/aws4_request"
     text = f"AWS4-HMAC-SHA256\n{moment}\n{scope}\n{sha256(request.encode()).hexdigest()}"
     key = b"AWS4" + secret.encode()
     for part in scope.split("/"):

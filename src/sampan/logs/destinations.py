@@ -7,6 +7,7 @@ that the driver's `make_settings` returned: `network`, with `paths` or `host` an
 
 import asyncio
 import errno
+import os
 import socket
 import ssl
 import time
@@ -15,7 +16,6 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
 from sampan.lib.tls import client_context
-from sampan.lib.web.bodies import read_up_to
 from sampan.logs.queue import QueuedLine
 
 if TYPE_CHECKING:
@@ -170,18 +170,30 @@ class HttpDestination(Destination):
         """Return the answer's status, and a description with the beginning of its body."""
         import aiohttp  # large, and most drivers do without
 
+        from sampan.lib.web.bodies import open_session, read_up_to
+        from sampan.lib.web.failures import describe_failure
+        from sampan.lib.web.proxies import read_proxies
+
         url, name = self.settings["url"], None
         is_secure = url.startswith("https:")
         if is_secure:
             name = self.settings.get("tls", {}).get("name") or None
         if self._session is None:
             connector = aiohttp.TCPConnector(ssl=self.make_tls_context() if is_secure else True)
-            timeout = aiohttp.ClientTimeout(ANSWER_S)
-            self._session = aiohttp.ClientSession(connector=connector, timeout=timeout)
-        async with self._session.post(
-            url, data=body, headers=headers, server_hostname=name, allow_redirects=False
-        ) as answer:
-            said = await read_up_to(answer, ANSWER_BYTES)
+            self._session = open_session(connector, aiohttp.ClientTimeout(ANSWER_S))
+        proxy = read_proxies(os.environ).find(url)
+        try:
+            async with self._session.post(
+                url,
+                data=body,
+                headers=headers,
+                server_hostname=name,
+                allow_redirects=False,
+                proxy=proxy,
+            ) as answer:
+                said = await read_up_to(answer, ANSWER_BYTES)
+        except aiohttp.ClientHttpProxyError as error:
+            raise ConnectionError(describe_failure(error)) from error
         return answer.status, f"status {answer.status}: {said[:500].decode(errors='replace')}"
 
     async def close(self) -> None:

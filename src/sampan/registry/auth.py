@@ -12,6 +12,7 @@ import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from urllib.parse import urlencode
 
+import aiohttp
 import msgspec
 from msgspec import field
 
@@ -34,7 +35,7 @@ TOKENS = 256  # kept at most
 TOKEN_BYTES = 1 << 20  # of an answer
 
 _PARAMETER = re.compile(r'\s*([A-Za-z0-9_-]+)\s*=\s*(?:"((?:[^"\\]|\\.)*)"|([^\s,"]+))\s*,?')
-_SCHEME = re.compile(r"\s*([A-Za-z][A-Za-z0-9_-]*)(?:\s+|$)(?!=)")
+_SCHEME = re.compile(r"\s*([A-Za-z][A-Za-z0-9_-]*)(?:[\s,]+|$)(?!=)")
 
 
 class Challenge(msgspec.Struct, frozen=True):
@@ -61,8 +62,30 @@ def parse_challenges(values: Iterable[str]) -> tuple[Challenge, ...]:
     return tuple(found)
 
 
+def read_challenges(response: aiohttp.ClientResponse) -> tuple[Challenge, ...]:
+    values = response.headers.getall("WWW-Authenticate", [])
+    return parse_challenges(values) if response.status == 401 else ()
+
+
 def repository_scope(name: str, actions: str) -> str:
     return f"repository:{name}:{actions}"
+
+
+def add_demanded_scopes(scopes: Sequence[str], challenges: Iterable[Challenge]) -> tuple[str, ...]:
+    """Return `scopes` behind those that the challenges demand beyond them.
+
+    ACR has an action of its own for lists of tags, and gateways know repositories by other names.
+    Some token servers read only the first scope.
+    """
+    demanded = [one for each in challenges for one in each.parameters.get("scope", "").split()]
+    had = _split_actions(scopes)
+    return (*(one for one in demanded if not _split_actions([one]) <= had), *scopes)
+
+
+def _split_actions(scopes: Iterable[str]) -> set[tuple[str, str]]:
+    """Return each resource of the scopes with each of its actions."""
+    parts = (scope.rpartition(":") for scope in scopes)
+    return {(resource, action) for resource, _, actions in parts for action in actions.split(",")}
 
 
 class _TokenAnswer(msgspec.Struct, frozen=True):
@@ -137,7 +160,13 @@ class Authorizer:
         query = [("service", service)] if (service := challenge.parameters.get("service")) else []
         query += [("client_id", client_id)]
         if credentials.identity_token:
-            return await self._post(realm, scopes, credentials.identity_token, query)
+            try:
+                return await self._post(realm, scopes, credentials.identity_token, query)
+            except ErrorAnswer as error:
+                if error.status not in {404, 405}:  # not every token server speaks OAuth2
+                    raise
+            name, secret = credentials.username or "<token>", credentials.identity_token
+            credentials = Credentials(name, credentials.password or secret)
         return await self._get(realm, scopes, credentials, query, offline=offline)
 
     async def _ensure_token(
@@ -162,7 +191,7 @@ class Authorizer:
             token = self._tokens.get(key)
             if token and token is not refused and token.expires_s > self._clock():
                 return token
-            token = await self.fetch_token(challenge, sorted(set(scopes)), credentials)
+            token = await self.fetch_token(challenge, list(dict.fromkeys(scopes)), credentials)
             self._tokens[key] = token
             while len(self._tokens) > TOKENS:
                 del self._tokens[next(iter(self._tokens))]
@@ -206,18 +235,15 @@ class Authorizer:
     ) -> Token:
         """Request a token, retrying temporary errors. Raises ErrorAnswer, Unreachable."""
         attempts = self._transport.settings.max_attempts
-        for attempt in range(1, attempts):
+        for attempt in range(1, attempts + 1):
             try:
                 return await self._exchange_once(method, url, headers, body)
             except ErrorAnswer as error:
+                error.is_final = attempt == attempts
                 if not is_temporary(error):
                     raise
                 await pause(attempt, error)
-        try:
-            return await self._exchange_once(method, url, headers, body)
-        except ErrorAnswer as error:
-            error.is_final = is_temporary(error)
-            raise
+        raise AssertionError("no attempt was made")
 
     async def _exchange_once(
         self, method: str, url: str, headers: dict[str, str], body: bytes | None

@@ -6,8 +6,9 @@ allowed): a host that gives no HTTP answer is passed over, and the last one's er
 none answered. What a host wants (its challenges) is asked at `/v2/` and remembered for some
 minutes; when that leads nowhere it is asked again.
 
-    401               one fresh token, then the answer stands
-    429, 502-504,     tried again (failures.py) up to `max_attempts`, while the body can be sent
+    401               one fresh token, with the scopes that it demands; then the answer stands
+    401 elsewhere     after a redirect to another registry: one anonymous token of that one
+    408, 429, 5xx,    tried again (failures.py) up to `max_attempts`, while the body can be sent
     broken off        again (`retry=False` otherwise)
 """
 
@@ -15,15 +16,23 @@ import asyncio
 import time
 from collections.abc import AsyncIterator, Callable, Collection, Mapping, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
-from functools import cached_property
+from functools import cached_property, partial
 
 import aiohttp
 from msgspec import Struct
 from msgspec.structs import replace
+from yarl import URL
 
-from sampan.errors import InvalidArgument, SampanError
+from sampan.errors import DataLoss, InvalidArgument, SampanError
+from sampan.lib.web.download import is_same_origin
 from sampan.oci.reference import Reference
-from sampan.registry.auth import Authorizer, Challenge, parse_challenges, repository_scope
+from sampan.registry.auth import (
+    Authorizer,
+    Challenge,
+    add_demanded_scopes,
+    read_challenges,
+    repository_scope,
+)
 from sampan.registry.failures import (
     ErrorAnswer,
     NoBasicCredentials,
@@ -39,15 +48,16 @@ from sampan.registry.settings import (
     list_endpoints,
     registry_host,
 )
-from sampan.registry.transport import SILENCE_S, Body, Transport
+from sampan.registry.transport import SILENCE_S, Body, Transport, resolve_location
 
 PULL = "pull"
 PUSH = "pull,push"
+MIRROR_FAILURES = (ErrorAnswer, Unreachable, NoBasicCredentials, DataLoss)  # the next is asked
 
 DISCOVERY_LIFETIME_S = 300.0
 # What a registry may take before it answers. Some copy and hash a whole layer at the end of an
 # upload, caches fetch an image from elsewhere first. Docker waits without any limit.
-_PATIENCE_S = {"GET": 600.0, "POST": 3600.0, "PATCH": 3600.0, "PUT": 3600.0}
+_PATIENCE_S = {"HEAD": 600.0, "GET": 600.0, "POST": 3600.0, "PATCH": 3600.0, "PUT": 3600.0}
 
 
 class Discovered(Struct, frozen=True):
@@ -98,8 +108,7 @@ class Registries:
         known = self._discovered.get(endpoint.base)
         if known is None or not self.is_remembered(endpoint):
             async with self.transport.request("GET", f"{endpoint.base}/v2/") as response:
-                values = response.headers.getall("WWW-Authenticate", [])
-            challenges = parse_challenges(values) if response.status == 401 else ()
+                challenges = read_challenges(response)
             known = Discovered(challenges, self._clock() + DISCOVERY_LIFETIME_S)
             self._discovered[endpoint.base] = known
         return known.challenges
@@ -205,7 +214,7 @@ class Repository:
         self.endpoint = endpoint
         self.name = name
         self._credentials = credentials
-        self._scope = repository_scope(name, actions)
+        self._scopes: tuple[str, ...] = (repository_scope(name, actions),)
         self._challenges = tuple(challenges)
         self._remembered = remembered
         self._renewing = asyncio.Lock()
@@ -223,7 +232,7 @@ class Repository:
     def url(self, path: str) -> str:
         """Return the URL of a path below the repository; absolute ones are kept."""
         if path.startswith(("http://", "https://")):
-            return path
+            return resolve_location(self.endpoint.base, path)
         if path.startswith("/"):
             return f"{self.endpoint.base}{path}"
         return f"{self.endpoint.base}/v2/{self.name}/{path}"
@@ -264,7 +273,8 @@ class Repository:
             if response.status in exchange.expect:
                 return response
             error = await read_error(response)
-            if attempt == attempts or not is_temporary(error):
+            is_miss = self.endpoint.mirror and error.status == 500  # so some report a miss
+            if attempt == attempts or is_miss or not is_temporary(error):
                 raise error
             response.release()
             await pause(attempt, error)
@@ -294,40 +304,46 @@ class Repository:
 
     async def _send(self, stack: AsyncExitStack, exchange: "_Exchange") -> aiohttp.ClientResponse:
         """Send the request with authorization, and once more with a fresh token after a 401."""
-        url = self.url(exchange.path)
-        for fresh in (False, True):
-            value = await self._make_authorization(exchange, url, fresh=fresh)
-            headers = exchange.headers | ({"Authorization": value} if value else {})
-            response = await stack.enter_async_context(
-                self._registries.transport.request(
-                    exchange.method,
-                    url,
-                    headers=headers,
-                    body=exchange.body,
-                    answer_s=self._choose_timeout_s(exchange.method),
-                )
-            )
-            self._remembered = False
-            if response.status != 401 or fresh or not self._is_own_url(url):
-                return response
-            self._learn(response)
-            if not any(challenge.scheme == "bearer" for challenge in self._challenges) and value:
-                return response  # the same name and password again won't help
-            response.release()
-        raise AssertionError("unreachable")
-
-    async def _make_authorization(
-        self, exchange: "_Exchange", url: str, *, fresh: bool
-    ) -> str | None:
+        url, scopes = self.url(exchange.path), (*self._scopes, *exchange.scopes)
         if not self._is_own_url(url):
-            return None
-        return await self._registries.authorizer.header(
-            self._challenges,
-            scopes=[self._scope, *exchange.scopes],
-            credentials=self._credentials,
-            request=(exchange.method, url),
-            fresh=fresh,
+            return await self._send_once(stack, exchange, url, None)
+        authorize = partial(self._registries.authorizer.header, request=(exchange.method, url))
+        value = await authorize(self._challenges, scopes=scopes, credentials=self._credentials)
+        response = await self._send_once(stack, exchange, url, value)
+        if response.status != 401:
+            return response
+        found = read_challenges(response)
+        is_own = is_same_origin(response.url, URL(url))
+        offered = (found or self._challenges) if is_own else found
+        if not any(one.scheme == "bearer" for one in offered) and (value or not is_own):
+            return response  # the same name and password again won't help
+        response.release()
+        if not is_own:
+            scopes = add_demanded_scopes((), found) or scopes
+            value = await authorize(found, scopes=scopes, credentials=ANONYMOUS)
+            return await self._send_once(stack, exchange, str(response.url), value)
+        self._challenges, scopes = offered, add_demanded_scopes(scopes, found)
+        value = await authorize(offered, scopes=scopes, credentials=self._credentials, fresh=True)
+        response = await self._send_once(stack, exchange, url, value)
+        if response.ok and not exchange.scopes:
+            self._scopes = scopes
+        return response
+
+    async def _send_once(
+        self, stack: AsyncExitStack, exchange: "_Exchange", url: str, authorization: str | None
+    ) -> aiohttp.ClientResponse:
+        headers = exchange.headers | ({"Authorization": authorization} if authorization else {})
+        response = await stack.enter_async_context(
+            self._registries.transport.request(
+                exchange.method,
+                url,
+                headers=headers,
+                body=exchange.body,
+                answer_s=self._choose_timeout_s(exchange.method),
+            )
         )
+        self._remembered = False
+        return response
 
     def _choose_timeout_s(self, method: str) -> float:
         """Return how long to wait for an answer to begin; briefly at mirrors."""
@@ -338,12 +354,6 @@ class Repository:
     def _is_own_url(self, url: str) -> bool:
         """Return whether a URL is the registry's own, which alone gets our authorisation."""
         return url.startswith(f"{self.endpoint.base}/")
-
-    def _learn(self, response: aiohttp.ClientResponse) -> None:
-        """Keep the response's authentication challenges, if any, for later requests."""
-        found = parse_challenges(response.headers.getall("WWW-Authenticate", []))
-        if found:
-            self._challenges = found
 
 
 class _Exchange(Struct, frozen=True):

@@ -22,7 +22,7 @@ PAUSE_S = 0.25  # before the second attempt; doubled for each further one
 MAX_PAUSE_S = 8.0
 MAX_RETRY_AFTER_S = 30.0
 
-_TEMPORARY = frozenset({429, 502, 503, 504})
+_TEMPORARY = frozenset({408, 429, 499, 500, 502, 503, 504, *range(520, 525)})  # 52x: Cloudflare's
 
 
 class ErrorItem(msgspec.Struct, frozen=True):
@@ -144,7 +144,7 @@ def unreachable(method: str, url: str, error: BaseException) -> Unreachable:
 
 def is_temporary(error: ErrorAnswer) -> bool:
     """Return whether asking again soon may help."""
-    if error.is_final:
+    if error.is_final or "no space left" in error.message:
         return False
     return error.status in _TEMPORARY and (error.retry_after_s or 0.0) <= MAX_RETRY_AFTER_S
 
@@ -152,10 +152,9 @@ def is_temporary(error: ErrorAnswer) -> bool:
 def is_transfer_retryable(error: ErrorAnswer) -> bool:
     """Return whether to begin a blob's transfer anew after this error.
 
-    Besides temporary errors, that is after a 500 of the storage or a lost upload session.
+    Besides temporary errors, that is after a lost upload session.
     """
-    lost = error.status == 500 or error.has("BLOB_UPLOAD_UNKNOWN", "BLOB_UPLOAD_INVALID")
-    return is_temporary(error) or (lost and "no space left" not in error.message)
+    return is_temporary(error) or error.has("BLOB_UPLOAD_UNKNOWN", "BLOB_UPLOAD_INVALID")
 
 
 async def pause(attempt: int, error: ErrorAnswer | None = None) -> None:

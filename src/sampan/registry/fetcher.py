@@ -6,6 +6,9 @@ refuses it; from the registry first and then from the addresses that the descrip
 (foreign layers). Without If-Range: the digest in the address names the bytes, and entity tags
 differ between a registry and the storage that it redirects to. It doesn't hash: whoever stores the
 bytes does, and must refuse them when the digest is wrong.
+
+Blobs are asked for as they are stored. An answer that says `Content-Encoding: gzip` all the same is
+unpacked, unless it has the blob's own length: some storage labels a layer's own gzip so.
 """
 
 import re
@@ -13,6 +16,7 @@ from collections.abc import AsyncGenerator, AsyncIterator
 
 import aiohttp
 
+from sampan.lib.web.bodies import AS_STORED, is_gzipped, read_chunks
 from sampan.oci.descriptor import Descriptor
 from sampan.registry.client import Repository, is_missing
 from sampan.registry.failures import (
@@ -68,16 +72,20 @@ async def _read(
     repository: Repository, source: str, descriptor: Descriptor, offset: int, *, ranged: bool
 ) -> AsyncIterator[bytes]:
     """Yield a blob's bytes from `offset` on, with one request."""
-    headers = {"Range": f"bytes={offset}-"} if offset and ranged else {}
+    headers = AS_STORED | ({"Range": f"bytes={offset}-"} if offset and ranged else {})
     async with repository.request(
         "GET", source, headers=headers, expect=(200, 206), retry=False
     ) as response:
-        skip = offset - _parse_range_start(response, descriptor)
-        if skip < 0:
+        start, total_bytes = _parse_range(response)
+        is_packed = is_gzipped(response) and total_bytes != descriptor.size
+        if is_packed and start:  # the range counts packed bytes
+            raise ErrorAnswer(status=_RANGE_NOT_SATISFIABLE, items=(), reason="")
+        skip = offset - start
+        if skip < 0 or (start and total_bytes not in {None, descriptor.size}):
             raise BlobCorrupt(digest=descriptor.digest)
         left = descriptor.size - offset
         try:
-            async for chunk in response.content.iter_any():
+            async for chunk in read_chunks(response) if is_packed else response.content.iter_any():
                 fresh = chunk[skip:] if skip else chunk
                 skip -= min(skip, len(chunk))
                 left -= len(fresh)
@@ -87,17 +95,15 @@ async def _read(
                     yield fresh
         except (aiohttp.ClientError, OSError) as error:
             raise unreachable("GET", repository.url(source), error) from error
+        if left and response.content_length is None:  # without a length, a break looks like the end
+            raise Unreachable(method="GET", url=repository.url(source), reason="unexpected EOF")
         if left:  # a clean end, too early: asking again would give the same
             raise BlobCorrupt(digest=descriptor.digest)
 
 
-def _parse_range_start(response: aiohttp.ClientResponse, descriptor: Descriptor) -> int:
-    """Return the offset of an answer's first byte: 0 if the server ignored Range."""
-    if response.status != 206:
-        return 0
+def _parse_range(response: aiohttp.ClientResponse) -> tuple[int, int | None]:
+    """Return the offset of an answer's first byte, and the length of the whole if it is given."""
     match = _CONTENT_RANGE.match(response.headers.get("Content-Range", ""))
-    if match is None:
-        return 0
-    if match[2] not in {"*", str(descriptor.size)}:
-        raise BlobCorrupt(digest=descriptor.digest)
-    return int(match[1])
+    if response.status != 206 or match is None:  # the server ignored Range
+        return 0, response.content_length
+    return int(match[1]), None if match[2] == "*" else int(match[2])

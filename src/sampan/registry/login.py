@@ -1,7 +1,7 @@
 """Checking credentials against a registry (`docker login` through the engine)."""
 
 from sampan.errors import Internal, Unauthenticated
-from sampan.registry.auth import Challenge, basic, parse_challenges
+from sampan.registry.auth import basic, read_challenges
 from sampan.registry.client import Registries
 from sampan.registry.failures import ErrorAnswer, Unreachable, read_error
 from sampan.registry.keychain import Credentials, parse_server
@@ -49,7 +49,7 @@ async def _login_at(
             return ""
         if response.status != 401:
             raise await read_error(response)
-        offered = _by_scheme(response.headers.getall("WWW-Authenticate", []))
+        offered = {one.scheme: one for one in read_challenges(response)}
     if "bearer" in offered:
         try:
             token = await registries.authorizer.fetch_token(
@@ -65,8 +65,3 @@ async def _login_at(
         if response.status >= 400:
             raise LoginRefused(url=url, reason=f"{response.status} {response.reason}")
     return identity
-
-
-def _by_scheme(values: list[str]) -> dict[str, Challenge]:
-    """Parse WWW-Authenticate headers into challenges, keyed by scheme."""
-    return {challenge.scheme: challenge for challenge in parse_challenges(values)}

@@ -6,21 +6,23 @@ agree on resuming. Parts go before the manifest that names them; a manifest goes
 """
 
 from collections.abc import AsyncGenerator, AsyncIterator, Callable
-from contextlib import aclosing, suppress
+from contextlib import ExitStack, aclosing, suppress
 from typing import BinaryIO
 from urllib.parse import urlencode
 
-from yarl import URL
+import aiohttp
 
 from sampan.errors import Internal
 from sampan.lib.concurrency.workers import Workers
 from sampan.oci.digest import Digest
-from sampan.oci.mediatypes import ACCEPTED
 from sampan.registry.auth import repository_scope
 from sampan.registry.client import PULL, Repository, is_missing
 from sampan.registry.failures import ErrorAnswer, Unreachable, is_transfer_retryable, pause
+from sampan.registry.resolver import ACCEPT
+from sampan.registry.transport import resolve_location
 
 CHUNK_BYTES = 256 * 1024
+_DONE = (200, 201, 202, 204)  # registries differ: ECR answers a PATCH with 201
 
 Chunks = Callable[[], AsyncGenerator[bytes, None]]
 LateDigest = Digest | Callable[[], Digest]
@@ -43,14 +45,16 @@ class BlobPusher:
         return await self._exists(f"blobs/{digest}", {})
 
     async def has_manifest(self, digest: Digest) -> bool:
-        return await self._exists(f"manifests/{digest}", {"Accept": ", ".join(ACCEPTED)})
+        return await self._exists(f"manifests/{digest}", ACCEPT)
 
     async def _exists(self, path: str, headers: dict[str, str]) -> bool:
         try:
             async with self._repository.request("HEAD", path, headers=headers):
                 return True
         except ErrorAnswer as error:
-            if is_missing(error):
+            # Artifactory says 403 for what it lacks, and some know no HEAD. If access is really
+            # denied, the upload says why: an answer to HEAD has no text.
+            if is_missing(error) or error.status in {403, 405}:
                 return False
             raise
 
@@ -64,16 +68,13 @@ class BlobPusher:
                 headers={"Content-Length": "0"},
                 expect=(201, 202),
                 scopes=(repository_scope(source, PULL),),
+                retry=False,
             ) as response:
                 if response.status == 201:
                     return True
-                location = self._resolve_location(
-                    response.headers.get("Location"), str(response.url)
-                )
-        except ErrorAnswer as error:
-            if error.status >= 500:
-                raise
-            return False  # may not read the source: an ordinary upload will do
+                location = _read_location(response)
+        except (ErrorAnswer, Unreachable):
+            return False  # it may not read the source, or fails at mounts: an upload will do
         await self._cancel(location)
         return False
 
@@ -83,12 +84,10 @@ class BlobPusher:
         """Send a blob. Raises ErrorAnswer, Unreachable after the last attempt."""
 
         async def chunks() -> AsyncGenerator[bytes, None]:
-            file = await self._workers.run(source)
-            try:
+            with ExitStack() as stack:  # which has the file also if the wait for it is cancelled
+                file = await self._workers.run(lambda: stack.enter_context(source()))
                 while chunk := await self._workers.run(file.read, CHUNK_BYTES):
                     yield chunk
-            finally:
-                file.close()
 
         await self.upload_stream(digest, size_bytes, chunks, progress)
 
@@ -119,7 +118,7 @@ class BlobPusher:
             f"manifests/{target}",
             headers={"Content-Type": media_type},
             body=data,
-            expect=(200, 201, 202),
+            expect=_DONE,
         ):
             pass
 
@@ -130,6 +129,7 @@ class BlobPusher:
         failures: list[Exception] = []  # of the source: aiohttp would blame the connection
 
         async def body() -> AsyncIterator[bytes]:
+            yield b""  # sends the headers now: a proxy may close a connection that stays idle
             sent = 0
             try:
                 async with aclosing(chunks()) as source:
@@ -150,10 +150,10 @@ class BlobPusher:
                 location,
                 headers=headers,
                 body=b"" if size_bytes == 0 else body,
-                expect=(202, 204),
+                expect=_DONE,
                 retry=False,
             ) as response:
-                location = self._resolve_location(response.headers.get("Location"), location)
+                location = _read_location(response)
             await self._finish(location, digest() if callable(digest) else digest)
         except BaseException as error:
             await self._cancel(location)
@@ -164,9 +164,9 @@ class BlobPusher:
     async def _open_session(self) -> str:
         """Start a blob upload, and return its URL."""
         async with self._repository.request(
-            "POST", "blobs/uploads/", headers={"Content-Length": "0"}, expect=(202,), retry=False
+            "POST", "blobs/uploads/", headers={"Content-Length": "0"}, expect=_DONE, retry=False
         ) as response:
-            return self._resolve_location(response.headers.get("Location"), str(response.url))
+            return _read_location(response)
 
     async def _finish(self, location: str, digest: Digest) -> None:
         separator = "&" if "?" in location else "?"
@@ -174,7 +174,7 @@ class BlobPusher:
             "PUT",
             f"{location}{separator}{urlencode({'digest': digest})}",
             headers={"Content-Length": "0"},
-            expect=(201, 204),
+            expect=(200, 201, 204),
             retry=False,
         ):
             pass
@@ -187,7 +187,9 @@ class BlobPusher:
             ):
                 pass
 
-    def _resolve_location(self, location: str | None, base: str) -> str:
-        if location is None:
-            raise NoUploadLocation(url=base)
-        return str(URL(base, encoded=True).join(URL(location, encoded=True)))
+
+def _read_location(response: aiohttp.ClientResponse) -> str:
+    """Return the URL at which an upload goes on."""
+    if (location := response.headers.get("Location")) is None:
+        raise NoUploadLocation(url=str(response.url))
+    return resolve_location(str(response.url), location)

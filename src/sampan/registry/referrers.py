@@ -12,9 +12,8 @@ from sampan.oci.descriptor import Descriptor
 from sampan.oci.manifest import Index, encode
 from sampan.registry.client import Repository, is_missing
 from sampan.registry.failures import ErrorAnswer
-from sampan.registry.transport import read_capped
-
-_LIST_BYTES = 4 << 20
+from sampan.registry.pages import read_pages
+from sampan.registry.resolver import fetch_manifest
 
 
 class Referrers(msgspec.Struct, frozen=True):
@@ -37,14 +36,9 @@ def name_listing(digest: str) -> str:
 async def list_referrers(repository: Repository, digest: str) -> Referrers:
     """Return a manifest's referrers, by the API or the fallback tag. Raises ErrorAnswer."""
     found: tuple[Descriptor, ...] = ()
-    path: str | None = f"referrers/{digest}"
     try:
-        while path is not None:
-            async with repository.request("GET", path) as response:
-                body = await read_capped(response, _LIST_BYTES)
-                following = response.links.get("next")
-            found += msgspec.json.decode(body, type=_Page).manifests
-            path = str(following["url"]) if following else None
+        async for _, page in read_pages(repository, f"referrers/{digest}"):
+            found += msgspec.json.decode(page.body, type=_Page).manifests
     except ErrorAnswer as error:
         if error.status >= 500 and error.status != 501:
             raise
@@ -56,12 +50,9 @@ async def list_referrers(repository: Repository, digest: str) -> Referrers:
 
 async def _read_listing(repository: Repository, digest: str) -> tuple[Descriptor, ...]:
     """Return the referrers of `digest` from the index under its fallback tag, if any."""
-    headers = {"Accept": mediatypes.OCI_INDEX}
     try:
-        path = f"manifests/{name_listing(digest)}"
-        async with repository.request("GET", path, headers=headers) as response:
-            body = await read_capped(response, _LIST_BYTES)
-        return msgspec.json.decode(body, type=_Page).manifests
+        listing = await fetch_manifest(repository, name_listing(digest))
+        return msgspec.json.decode(listing.data, type=_Page).manifests
     except ErrorAnswer as error:
         if is_missing(error):
             return ()

@@ -3,9 +3,12 @@
 A tag is resolved once: what is fetched afterwards is fetched by digest, so a tag that moves during
 a pull can't mix two images. Of an index the entry for the platform wanted is taken. A mirror that
 fails, whatever the failure, is passed over.
+
+Docker Hub counts each GET of a manifest as a pull, but no HEAD. So a caller that keeps manifests
+gets only those fetched that it lacks; a HEAD says what the name means now, and that it may be read.
 """
 
-from collections.abc import AsyncIterator, Collection
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection
 from typing import Protocol
 
 import msgspec
@@ -18,14 +21,14 @@ from sampan.oci.digest import Digest, InvalidDigest, parse_digest, sha256_of
 from sampan.oci.manifest import Index, Manifest, parse_manifest
 from sampan.oci.platform import host_platform, select
 from sampan.oci.reference import DEFAULT_DOMAIN, Reference
-from sampan.registry.client import PULL, Repository, is_missing
-from sampan.registry.failures import ErrorAnswer, NoBasicCredentials, Unreachable
+from sampan.registry.client import MIRROR_FAILURES, PULL, Repository, is_missing
+from sampan.registry.failures import ErrorAnswer, Unreachable
 from sampan.registry.keychain import Credentials
+from sampan.registry.pages import list_tags
 from sampan.registry.transport import read_capped
 
 MAX_MANIFEST_BYTES = 4 << 20  # registries commonly refuse larger ones
-MIRROR_FAILURES = (ErrorAnswer, Unreachable, NoBasicCredentials, DataLoss)  # the next is asked
-_ACCEPT = ", ".join(mediatypes.ACCEPTED)
+ACCEPT = {"Accept": ", ".join(mediatypes.ACCEPTED)}
 
 
 class ManifestMissing(NotFound):
@@ -70,8 +73,7 @@ class ResolvedManifest(msgspec.Struct, frozen=True):
     manifest: Manifest
 
 
-class _Tags(msgspec.Struct, frozen=True):
-    tags: list[str] | None = None
+FindStored = Callable[[Digest], Awaitable[ManifestBlob | None]]
 
 
 class RepositorySources(Protocol):
@@ -98,6 +100,7 @@ class ManifestResolver:
         credentials: Credentials,
         platform: Platform | None = None,
         without: Collection[str] = (),
+        stored: FindStored | None = None,
     ) -> ResolvedManifest:
         """Fetch the manifest that a reference means for a platform; `without` are failed mirrors.
 
@@ -105,16 +108,23 @@ class ManifestResolver:
         """
         failed = set(without)
         while True:
-            repository, top = await self.top(reference, credentials=credentials, without=failed)
+            repository, top = await self.top(
+                reference, credentials=credentials, without=failed, stored=stored
+            )
             try:
-                return await _select(reference, repository, top, platform)
+                return await _select(reference, repository, top, platform, stored)
             except MIRROR_FAILURES:
                 if not repository.endpoint.mirror:
                     raise
                 failed.add(repository.endpoint.base)
 
     async def top(
-        self, reference: Reference, *, credentials: Credentials, without: Collection[str] = ()
+        self,
+        reference: Reference,
+        *,
+        credentials: Credentials,
+        without: Collection[str] = (),
+        stored: FindStored | None = None,
     ) -> tuple[Repository, ManifestBlob]:
         """Fetch the manifest or index that a reference names, and return it with its repository."""
         target = reference.digest or reference.tag or "latest"
@@ -124,7 +134,9 @@ class ManifestResolver:
         )
         async for repository in candidates:
             try:
-                return repository, await fetch_manifest(repository, target)
+                digest = stored and await ask_digest(repository, target)
+                here = await stored(digest) if stored and digest else None
+                return repository, here or await fetch_manifest(repository, target)
             except MIRROR_FAILURES as error:
                 failure = error
                 if not repository.endpoint.mirror:
@@ -152,54 +164,52 @@ class ManifestResolver:
 
     async def tags(self, reference: Reference, *, credentials: Credentials) -> list[str]:
         """Return all tags of a repository, sorted."""
-        async for repository in self._registries.repositories(reference, credentials, actions=PULL):
-            try:
-                return sorted(
-                    await _fetch_tags(repository)
-                )  # older registries give them in any order
-            except MIRROR_FAILURES as error:
-                if repository.endpoint.mirror:
-                    continue
-                if isinstance(error, ErrorAnswer):
-                    raise translate(error, reference) from error
-                raise
-        raise AssertionError("a domain without endpoints")
+        sources = self._registries.repositories(reference, credentials, actions=PULL)
+        try:
+            return sorted(await list_tags(sources))  # older registries give them in any order
+        except ErrorAnswer as error:
+            raise translate(error, reference) from error
 
 
 async def _select(
-    reference: Reference, repository: Repository, top: ManifestBlob, platform: Platform | None
+    reference: Reference,
+    repository: Repository,
+    top: ManifestBlob,
+    platform: Platform | None,
+    stored: FindStored | None,
 ) -> ResolvedManifest:
     """Follow indexes from `top` down to the image manifest for the platform, or the host's."""
     document = _parse(top)
     blob = top
     while isinstance(document, Index):  # an index of indexes is legal; digests can't loop
         entry = select(document, platform or host_platform())
-        blob = await fetch_manifest(repository, entry.digest, expected=entry)
+        if stored and (here := await stored(entry.digest)) and len(here.data) == entry.size:
+            blob = ManifestBlob(replace(here.descriptor, platform=entry.platform), here.data)
+        else:
+            blob = await fetch_manifest(repository, entry.digest, expected=entry)
         document = _parse(blob)
     if (kind := document.config.mediaType) not in mediatypes.CONFIGS | mediatypes.OLD_CONFIGS:
         raise Unsupported(f"unsupported media type {kind}: it isn't a container image")
     return ResolvedManifest(reference, repository, top, blob, document)
 
 
-async def _fetch_tags(repository: Repository) -> list[str]:
-    found: list[str] = []
-    path: str | None = "tags/list"
-    while path is not None:
-        async with repository.request("GET", path) as response:
-            page = msgspec.json.decode(await read_capped(response, MAX_MANIFEST_BYTES), type=_Tags)
-            next_page = response.links.get("next")
-        found += page.tags or []
-        path = str(next_page["url"]) if next_page else None
-    return found
+async def ask_digest(repository: Repository, target: str, *, insist: bool = False) -> Digest | None:
+    """Return the digest of a tag or digest by a HEAD; None if only a GET can tell it, or why not.
+
+    Raises Unreachable, and the failures of authorisation. With `insist`, error statuses are tried
+    again and raised, except those that mean that the registry knows no HEAD.
+    """
+    path, expect = f"manifests/{target}", (200, 405, 501) if insist else range(200, 600)
+    async with repository.request("HEAD", path, headers=ACCEPT, expect=expect) as response:
+        named = target if ":" in target else response.headers.get("Docker-Content-Digest", "")
+        return _try_parse_digest(named) if response.status == 200 else None
 
 
 async def fetch_manifest(
     repository: Repository, target: str, *, expected: Descriptor | None = None
 ) -> ManifestBlob:
     """Fetch a manifest by tag or digest, and verify it. Raises ErrorAnswer, ManifestCorrupt."""
-    async with repository.request(
-        "GET", f"manifests/{target}", headers={"Accept": _ACCEPT}
-    ) as response:
+    async with repository.request("GET", f"manifests/{target}", headers=ACCEPT) as response:
         data = await read_capped(response, MAX_MANIFEST_BYTES)
         media_type = response.headers.get("Content-Type", "").partition(";")[0].strip()
         promised = response.headers.get("Docker-Content-Digest", "")

@@ -1,7 +1,7 @@
 """HTTP to registries: one connection pool, redirects, certificates, proxies; no registry logic.
 
-`Transport.request` is one exchange and yields whatever answer came. It follows redirects of GET and
-HEAD by hand, because storage behind a registry must never see the registry's Authorization header.
+`Transport.request` is one exchange and yields whatever answer came. It follows redirects by hand,
+because storage behind a registry must never see the registry's Authorization header.
 Failures below HTTP become `Unreachable`. Retrying is the business of the callers, who know what can
 be repeated.
 """
@@ -22,16 +22,16 @@ from yarl import URL
 
 from sampan.errors import InvalidArgument
 from sampan.lib.tls import client_context
+from sampan.lib.web.bodies import AS_STORED, open_session, read_chunks
+from sampan.lib.web.download import REDIRECT_STATUSES, REDIRECTS, is_same_origin, parse_url
 from sampan.lib.web.proxies import split_port
 from sampan.registry.failures import ErrorAnswer, ErrorItem, unreachable
 from sampan.registry.settings import LOOPBACK, RegistrySettings, is_insecure, is_within
 
 CONNECT_S = 30.0
 SILENCE_S = 60.0  # within an answer, and before one to a question
-REDIRECTS = 10
 CONNECTIONS = 64  # to one host at once
-_REDIRECT_STATUSES = frozenset({301, 302, 303, 307, 308})
-_CHUNK_BYTES = 256 * 1024
+_KEEP_METHOD = frozenset({307, 308})  # the others only lead a GET or HEAD on
 
 # A body that can be sent again: bytes, or a function that opens the stream anew.
 Body = bytes | Callable[[], AsyncIterator[bytes]] | None
@@ -150,25 +150,24 @@ class Transport:
         `answer_s` is for the answer to begin, once all is sent; what follows may pause less.
         """
         async with AsyncExitStack() as stack:
-            sending = _Sending(method, dict(headers or {}), body, answer_s)
+            own = AS_STORED if method == "HEAD" else {}
+            sending = _Sending(method, {**own, **(headers or {})}, body, answer_s)
             yield await self._follow(stack, url, sending)
 
     async def _follow(
         self, stack: AsyncExitStack, url: str, sending: "_Sending"
     ) -> aiohttp.ClientResponse:
-        """Send the request, following redirects of GET and HEAD; other origins get no token."""
-        method, headers = sending.method, sending.headers
+        """Send the request, following redirects; other origins get no token."""
+        followed = REDIRECT_STATUSES if sending.method in {"GET", "HEAD"} else _KEEP_METHOD
         for _ in range(REDIRECTS):
             response = await self._send(stack, url, sending)
             location = response.headers.get("Location")
-            if method not in {"GET", "HEAD"} or response.status not in _REDIRECT_STATUSES:
+            if response.status not in followed or location is None:
                 return response
-            if location is None:
-                return response
-            target = str(URL(url).join(URL(location, encoded=True)))
+            target = resolve_location(url, location)
             self._check_downgrade(url, target)
-            if not _is_same_origin(url, target):
-                headers.pop("Authorization", None)
+            if not is_same_origin(URL(url), URL(target)):
+                sending.headers.pop("Authorization", None)
             response.release()
             url = target
         raise ErrorAnswer(
@@ -225,13 +224,8 @@ class Transport:
             self._connector = aiohttp.TCPConnector(
                 limit=0, limit_per_host=CONNECTIONS, resolver=self._resolver
             )
-            self._session = aiohttp.ClientSession(
-                headers={"User-Agent": self.settings.user_agent},
-                auto_decompress=False,  # a blob's bytes are hashed as they are
-                read_bufsize=_CHUNK_BYTES,
-                connector=self._connector,
-                cookie_jar=aiohttp.DummyCookieJar(),
-            )
+            agent = {"User-Agent": self.settings.user_agent}
+            self._session = open_session(self._connector, headers=agent)
         return self._session
 
     def _choose_tls(self, url: URL, proxy: str | None) -> ssl.SSLContext | bool:
@@ -254,11 +248,11 @@ def _expect_body(response: aiohttp.ClientResponse) -> None:
 
 
 async def read_capped(response: aiohttp.ClientResponse, limit: int) -> bytes:
-    """Read a whole answer. Raises InvalidArgument beyond `limit` bytes, Unreachable."""
+    """Read a whole answer, unpacked. Raises InvalidArgument beyond `limit` bytes, Unreachable."""
     parts: list[bytes] = []
     size = 0
     try:
-        async for chunk in response.content.iter_any():
+        async for chunk in read_chunks(response):
             parts.append(chunk)
             size += len(chunk)
             if size > limit:
@@ -268,9 +262,12 @@ async def read_capped(response: aiohttp.ClientResponse, limit: int) -> bytes:
     return b"".join(parts)
 
 
-def _is_same_origin(one: str, other: str) -> bool:
-    first, second = urlsplit(one), urlsplit(other)
-    return (first.scheme, first.netloc) == (second.scheme, second.netloc)
+def resolve_location(url: str, location: str) -> str:
+    """Return the absolute URL that a Location header of an answer to `url` means."""
+    target = parse_url(url).join(parse_url(location))
+    if is_same_origin(target, own := parse_url(url)):  # in our spelling, which names certs.d too
+        return f"{url.partition('/')[0]}//{own.raw_authority}{target.raw_path_qs}"
+    return str(target)
 
 
 def _list_certificates(folder: Path) -> dict[Path, int]:

@@ -20,6 +20,7 @@ from msgspec import Struct, field
 from sampan.oci.digest import Digest
 from sampan.store.content import BlobNotFound
 from sampan.store.image_uses import LAYER
+from sampan.store.metadata import Documents
 from sampan.store.removal import remove_tree
 from sampan.store.snapshots import Snapshot
 from sampan.store.storage import StoreUser
@@ -37,10 +38,12 @@ class CollectedGarbage(Struct, frozen=True):
 class GarbageCollector(StoreUser, kw_only=True):
     """Thread-safe: collections wait for each other.
 
-    `active` names the active snapshots in use (containers, build steps).
+    `active` names the active snapshots in use (containers, build steps). `by_layer` are documents
+    whose ids are diff ids; a whole collection removes those of layers that no image has.
     """
 
     active: Callable[[], Iterable[str]]
+    by_layer: Sequence[Documents] = ()
     _running: threading.Lock = field(default_factory=threading.Lock)
 
     def collect(self, *, only_released: bool = False) -> CollectedGarbage:
@@ -61,6 +64,8 @@ class GarbageCollector(StoreUser, kw_only=True):
             blobs, blob_bytes = self._sweep_content(digests, marked)
             self.images.uses.release(list(filter(self._is_here, released - marked)))  # leased
             self.content.clean_partial()
+            if not only_released:
+                self._sweep_documents()
         return CollectedGarbage(blobs, removed, snapshot_bytes + blob_bytes)
 
     def _is_here(self, part: str) -> bool:
@@ -73,6 +78,14 @@ class GarbageCollector(StoreUser, kw_only=True):
         marked = {*(LAYER + key for key in self.active()), *self.images.uses.count(parts)}
         # after the images: a prune copies an image before it removes it
         return marked.union(*(one.parts for one in self.images.pruned.read_all().values()))
+
+    def _sweep_documents(self) -> None:
+        for documents in self.by_layer:
+            if unused := set(documents.identifiers("")):
+                for image in self.images.list():
+                    unused.difference_update(image.spec.rootfs.diff_ids)
+            if unused:
+                documents.remove_many(unused)
 
     def _sweep_snapshots(
         self, everything: Mapping[str, Snapshot], marked: set[str]

@@ -50,10 +50,17 @@ def test_private_images_of_others_are_out_of_reach_by_any_name(alice, bob, base,
     state, log = build(alice, f"FROM {base}\nRUN echo secret > /own\n")
     assert state == "success", log
     own = f"{alice.hub.address}/alice/app"
+    state, log = build(alice, f"FROM localhost:{alice.hub.port}/alice/app\n")
+    assert state == "success", log
     digest = alice.repository("GET", "/tags/latest")["digest"]
     listed = engine.docker("images", "-a", "--no-trunc", "--format", "{{.ID}} {{.Repository}}")
     kept = [line.split() for line in listed.stdout.splitlines() if "builds.invalid" in line]
-    names = [own, f"{own}@{digest}", *(word for pair in kept for word in pair)]
+    names = [
+        own,
+        own.replace("127.0.0.1", "localhost"),
+        f"{own}@{digest}",
+        *(word for pair in kept for word in pair),
+    ]
     names += [identifier.removeprefix("sha256:")[:12] for identifier, _ in kept]
     assert len(names) >= 5
     tries = [f"FROM {name}\nRUN cat /own\n" for name in names]

@@ -1,11 +1,13 @@
 """CloudWatch Logs as moto serves it; AWS's own library reads what came."""
 
 import json
+import sys
 from functools import partial
 
 import pytest
 
 from sampan.logs import awssign
+from unit.hub.servers import WebServer
 from unit.logs.receivers import FACTS, HttpReceiver
 
 
@@ -25,6 +27,7 @@ def _keys(monkeypatch, tmp_path):
     monkeypatch.setenv("AWS_ACCESS_KEY_ID", "key")
     monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", "secret")
     monkeypatch.setenv("AWS_CONFIG_FILE", str(tmp_path / "none"))
+    monkeypatch.setenv("AWS_EC2_METADATA_DISABLED", "true")
 
 
 @pytest.fixture
@@ -129,7 +132,7 @@ def test_keys_are_also_found_in_the_file_of_aws_tools(tmp_path, monkeypatch):
     (tmp_path / ".aws").mkdir()
     (tmp_path / ".aws/credentials").write_text(
         "[default]\naws_access_key_id = a\n# x\naws_secret_access_key=b\n"
-        "[work]\naws_access_key_id=c\naws_secret_access_key=d\naws_session_token=e=\n"
+        "[work]\r\nodd line\naws_access_key_id=c\n  AWS_secret_access_key=d\naws_session_token=e=\n"
     )
     monkeypatch.setenv("HOME", str(tmp_path))
     monkeypatch.delenv("AWS_PROFILE", raising=False)
@@ -138,3 +141,26 @@ def test_keys_are_also_found_in_the_file_of_aws_tools(tmp_path, monkeypatch):
     assert awssign.find_keys() == ("c", "d", "e=")
     monkeypatch.setenv("HOME", "/nosuch")
     assert awssign.find_keys() == ("", "", "")
+
+
+class InstanceRoles(WebServer):
+    """Stands in for the metadata service of an EC2 instance."""
+
+    def answer(self, request):
+        keys = {"AccessKeyId": "of-role", "SecretAccessKey": "s", "Token": "session"}
+        keys["Expiration"] = "2999-01-01T00:00:00Z"
+        request.reply(200, json.dumps(keys).encode() if request.path.endswith("/logs") else b"logs")
+
+
+def test_the_role_of_the_instance_is_used_where_botocore_is_installed(aws, tmp_path, monkeypatch):
+    monkeypatch.delenv("AWS_ACCESS_KEY_ID")
+    monkeypatch.setenv("AWS_SHARED_CREDENTIALS_FILE", str(tmp_path / "none"))
+    with InstanceRoles() as roles, HttpReceiver() as receiver:
+        monkeypatch.setenv("AWS_EC2_METADATA_SERVICE_ENDPOINT", f"http://{roles.address}/")
+        monkeypatch.setenv("AWS_EC2_METADATA_DISABLED", "false")
+        aws(f"http://127.0.0.1:{receiver.port}", "group").finish(b"one\n")
+    headers = receiver.requests[-1][1]
+    assert "Credential=of-role/" in headers["Authorization"]
+    assert headers["X-Amz-Security-Token"] == "session"
+    monkeypatch.setitem(sys.modules, "botocore.session", None)
+    assert awssign.KeyFinder().find() == ("", "", "")

@@ -1,11 +1,12 @@
 """What a refusal is called: Docker's clients go by these words."""
 
-from unittest.mock import AsyncMock, Mock
+from unittest.mock import Mock
 
 import pytest
 from multidict import CIMultiDict
 
 from sampan.registry.failures import read_error
+from tarballs import once
 
 BODY = b'{"errors": [{"code": "UNAUTHORIZED", "message": "authentication required"}]}'
 
@@ -24,7 +25,7 @@ BODY = b'{"errors": [{"code": "UNAUTHORIZED", "message": "authentication require
 )
 async def test_a_good_token_without_the_right_scope_is_denied(challenge, text):
     headers = CIMultiDict({"WWW-Authenticate": challenge} if challenge else {})
-    content = Mock(readexactly=AsyncMock(return_value=BODY))
+    content = Mock(iter_any=lambda: once(BODY))
     error = await read_error(
         Mock(status=401, reason="Unauthorized", headers=headers, content=content)
     )

@@ -32,6 +32,7 @@ from sampan.builder.cache.imports import DocumentCache, ImportedCache
 from sampan.builder.cache.records import SolvedStep
 from sampan.builder.results import ImageState
 from sampan.engine.builds.bases import CredentialSource
+from sampan.engine.builds.cache_directory import EngineDirectory
 from sampan.engine.builds.cache_registry import RegistryCaches
 from sampan.engine.builds.cache_store import StoreLayers, StoreOf, read_store, write_store
 from sampan.engine.builds.layer_form import parse_form
@@ -200,6 +201,8 @@ class BuildCaches(StoreUser, kw_only=True):
                 store = await stores(target.get("dest"))
                 found = list(blobs.values())
                 entry = await write_store(store, data, found, self.content, self.workers)
+                if isinstance(store, EngineDirectory):
+                    await self.workers.run(store.write_index, entry)
                 return {"cache.manifest": msgspec.json.encode(entry).decode()}
         return {}
 
@@ -215,9 +218,12 @@ class BuildCaches(StoreUser, kw_only=True):
         """Load the caches of one `--cache-from`: a directory, a local image or a registry."""
         if option.kind == LOCAL and stores is not None:
             store = await stores(option.get("src"))
-            if "digest" not in option.options:
+            digest = option.options.get("digest")
+            if not digest and isinstance(store, EngineDirectory):
+                digest = await self.workers.run(store.read_index)
+            if not digest:
                 raise NotFound("the directory has no build cache")
-            found = await read_store(store, Digest(option.get("digest")))
+            found = await read_store(store, Digest(digest))
             return [DocumentCache(found, StoreLayers(**self.stores, store=store))]
         if option.kind not in {REGISTRY, INLINE}:
             raise CacheTypeUnsupported(option.kind)

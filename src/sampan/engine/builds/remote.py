@@ -21,13 +21,13 @@ from sampan.engine.builds.source_policy import SourcePolicy
 from sampan.errors import InvalidArgument, Unavailable
 from sampan.lib.concurrency.workers import Workers
 from sampan.lib.ids import random_id
+from sampan.lib.web.bodies import read_chunks
 from sampan.lib.web.download import open_url
 from sampan.lib.web.failures import describe_failure
 from sampan.lib.web.url_secrets import hide_credentials
 
 CONNECT_S = 30.0
 READ_S = 300.0
-CHUNK = 256 << 10
 
 
 class RemoteFailed(Unavailable):
@@ -113,8 +113,8 @@ class UrlDownloader:
                 if response.status >= 400:
                     raise RemoteFailed(url, f"status {response.status} {response.reason}")
                 with path.open("wb") as out:
-                    async for chunk in response.content.iter_chunked(CHUNK):
-                        out.write(chunk)
+                    async for chunk in read_chunks(response):
+                        await self._workers.run(out.write, chunk)
                 return response.headers.get("Last-Modified", "")
         except (aiohttp.ClientError, OSError, ValueError) as error:
             raise RemoteFailed(url, describe_failure(error)) from error

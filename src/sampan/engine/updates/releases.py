@@ -1,116 +1,91 @@
 """Ask registries for their newest releases, as cheaply as they allow.
 
 A digest costs one HEAD request, which Docker Hub doesn't count as a pull. Lists of tags are asked
-for with the ETag of the last answer. Nothing is retried, and a registry that answered 429 isn't
-asked again for as long as it demands.
+for with the ETag of the last answer. A registry that still answers 429 after the usual attempts
+isn't asked again for as long as it demands, or else for a pause that doubles each time.
 """
 
 import asyncio
 import time
-from collections.abc import Awaitable, Callable
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager
 from pathlib import Path
-from typing import TypeVar
 
-import msgspec
-
-from sampan.errors import DataLoss, InvalidArgument, Unavailable
-from sampan.oci import mediatypes
-from sampan.oci.digest import Digest, parse_digest
+from sampan.errors import InvalidArgument, Unavailable
+from sampan.oci.digest import Digest
 from sampan.oci.reference import Reference
 from sampan.registry import keychain
-from sampan.registry.client import PULL, Registries, Repository
+from sampan.registry.client import MIRROR_FAILURES, PULL, Registries
 from sampan.registry.failures import ErrorAnswer
 from sampan.registry.keychain import Credentials
-from sampan.registry.resolver import MAX_MANIFEST_BYTES, MIRROR_FAILURES, fetch_manifest, translate
-from sampan.registry.transport import read_capped
+from sampan.registry.pages import Page, list_tags
+from sampan.registry.resolver import ask_digest, fetch_manifest, translate
 
-ANSWER_S = 60.0
-PAUSE_S = 3600.0  # after a 429 without Retry-After
+ANSWER_S = 180.0  # for a digest or one page of tags, with the pauses between attempts
+FIRST_PAUSE_S = 60.0  # after a 429 without Retry-After; doubled up to PAUSE_S
+PAUSE_S = 3600.0
 LONGEST_PAUSE_S = 86400.0
-MOST_PAGES = 1000
-
-Answer = TypeVar("Answer")
-
-
-class _TagPage(msgspec.Struct):
-    tags: list[str] | None = None
 
 
 class Releases:
-    def __init__(self, registries: Registries) -> None:
+    def __init__(self, registries: Registries, clock: Callable[[], float] = time.monotonic) -> None:
         self._registries = registries
-        self._paused_until_s: dict[str, float] = {}  # by domain
-        self._pages: dict[str, tuple[str, list[str], str]] = {}  # by URL: ETag, tags, next page
+        self._clock = clock
+        self._pauses: dict[str, tuple[float, float]] = {}  # by domain: the end, and the length
+        self._pages: dict[str, dict[str, Page]] = {}  # by repository and URL
 
     async def fetch_digest(self, reference: Reference, credentials: Credentials) -> Digest:
-        """Return the digest that the reference's tag has now."""
-
-        async def fetch(repository: Repository) -> Digest:
-            path, headers = f"manifests/{reference.tag}", {"Accept": ", ".join(mediatypes.ACCEPTED)}
-            async with repository.request("HEAD", path, headers=headers, retry=False) as response:
-                if digest := response.headers.get("Docker-Content-Digest"):
-                    return parse_digest(digest)
-            return (await fetch_manifest(repository, reference.tag or "")).descriptor.digest
-
-        return await self._ask(reference, credentials, fetch)
+        """Return the digest that the reference's tag has now, at the first mirror that has it."""
+        tag = reference.tag or ""
+        async with self._asking(reference):
+            sources = self._registries.repositories(reference, credentials, actions=PULL)
+            async for repository in sources:
+                try:
+                    digest = await ask_digest(repository, tag, insist=True)
+                    return digest or (await fetch_manifest(repository, tag)).descriptor.digest
+                except MIRROR_FAILURES:
+                    if not repository.endpoint.mirror:
+                        raise
+        raise AssertionError("a domain without endpoints")
 
     async def fetch_tags(self, reference: Reference, credentials: Credentials) -> list[str]:
-        return await self._ask(reference, credentials, self._fetch_pages)
+        """Return all tags of the reference's repository, however long its pages take together."""
+        pages: dict[str, Page] = {}
 
-    async def _fetch_pages(self, repository: Repository) -> list[str]:
-        found: list[str] = []
-        url = repository.url("tags/list")
-        for _ in range(MOST_PAGES):
-            etag, tags, following = self._pages.get(url, ("", [], ""))
-            headers = {"If-None-Match": etag} if etag else {}
-            async with repository.request(
-                "GET", url, headers=headers, expect=(200, 304), retry=False
-            ) as response:
-                link = response.links.get("next")
-                if response.status == 200:
-                    body = await read_capped(response, MAX_MANIFEST_BYTES)
-                    tags, following = msgspec.json.decode(body, type=_TagPage).tags or [], ""
-                following = str(link["url"]) if link else following
-                if etag := response.headers.get("ETag", ""):
-                    self._pages[url] = etag, tags, following
-            found += tags
-            if not (url := following):
-                return found
-        raise DataLoss(f"the list of tags has more than {MOST_PAGES} pages")
+        def note(url: str, page: Page) -> None:
+            limit.reschedule(asyncio.get_running_loop().time() + ANSWER_S)
+            if page.etag:
+                pages[url] = page
 
-    async def _ask(
-        self,
-        reference: Reference,
-        credentials: Credentials,
-        fetch: Callable[[Repository], Awaitable[Answer]],
-    ) -> Answer:
-        """Return the answer of the first mirror that has one, or of the registry."""
+        async with self._asking(reference) as limit:
+            sources = self._registries.repositories(reference, credentials, actions=PULL)
+            tags = await list_tags(sources, known=self._pages.get(reference.name), note=note)
+        self._pages[reference.name] = pages
+        return tags
+
+    @asynccontextmanager
+    async def _asking(self, reference: Reference) -> AsyncIterator[asyncio.Timeout]:
+        """Keep the registry's pause, limit the time of its answer, and translate its errors."""
         domain = reference.domain
-        if (left_s := self._paused_until_s.get(domain, 0.0) - time.monotonic()) > 0:
+        if (left_s := self._pauses.get(domain, (0.0, 0.0))[0] - self._clock()) > 0:
             raise Unavailable(f"{domain} limits requests: it is asked again in {left_s:.0f} s")
-        sources = self._registries.repositories(reference, credentials, actions=PULL)
         try:
-            async with asyncio.timeout(ANSWER_S):
-                async for repository in sources:
-                    try:
-                        return await fetch(repository)
-                    except MIRROR_FAILURES:
-                        if not repository.endpoint.mirror:
-                            raise
+            async with asyncio.timeout(ANSWER_S) as limit:
+                yield limit
         except TimeoutError:
             raise Unavailable(f"{domain} didn't answer within {ANSWER_S:.0f} s") from None
-        except msgspec.MsgspecError as error:
-            raise DataLoss(f"{domain} sent an invalid list of tags: {error}") from error
         except ErrorAnswer as error:
             self.note_refusal(domain, error)
             raise translate(error, reference) from error
-        raise AssertionError("a domain without endpoints")
 
     def note_refusal(self, domain: str, error: ErrorAnswer) -> None:
         """Pause requests to a registry if its answer was 429."""
-        if error.status == 429:
-            pause_s = min(error.retry_after_s or PAUSE_S, LONGEST_PAUSE_S)
-            self._paused_until_s[domain] = time.monotonic() + pause_s
+        now_s = self._clock()
+        end_s, last_s = self._pauses.get(domain, (0.0, 0.0))
+        if error.status == 429 and end_s <= now_s:
+            grown_s = min(2 * last_s, PAUSE_S) if now_s - end_s < 2 * PAUSE_S else 0.0
+            pause_s = min(error.retry_after_s or max(grown_s, FIRST_PAUSE_S), LONGEST_PAUSE_S)
+            self._pauses[domain] = now_s + pause_s, pause_s
 
 
 def read_credentials(file: Path, domain: str) -> Credentials:

@@ -21,7 +21,7 @@ from yarl import URL
 from sampan.errors import InvalidArgument, SampanError
 from sampan.hub.automation.addresses import AddressGuard
 from sampan.lib.tls import client_context
-from sampan.lib.web.bodies import read_up_to
+from sampan.lib.web.bodies import open_session, read_up_to
 
 LIMIT_S = 15.0
 EXCERPT_BYTES = 2048
@@ -113,13 +113,7 @@ class Poster:
         secure = parts.scheme == "https"
         connector = aiohttp.TCPConnector(force_close=True, limit=1)
         async with (
-            aiohttp.ClientSession(
-                connector=connector,
-                cookie_jar=aiohttp.DummyCookieJar(),
-                auto_decompress=False,
-                trust_env=False,
-                timeout=aiohttp.ClientTimeout(total=self._limit_s),
-            ) as session,
+            open_session(connector, aiohttp.ClientTimeout(total=self._limit_s)) as session,
             session.post(
                 parts.with_host(address),
                 data=body,

@@ -87,6 +87,7 @@ class Automation:
             return
         work = BuildWork(
             registry=self.config.registry,
+            registry_names=self.config.registry_names,
             scratch=self._scratch,
             limit_s=self.config.build_limit_s,
             database=self.database,

@@ -27,7 +27,8 @@ from sampan.errors import InvalidArgument, Unauthenticated, Unavailable
 from sampan.hub.company.people import SUBJECT_MOST, Person
 from sampan.hub.company.settings import Oidc
 from sampan.lib.tls import client_context
-from sampan.lib.web.bodies import read_up_to
+from sampan.lib.web.bodies import open_session, read_up_to
+from sampan.lib.web.failures import describe_failure
 
 KEEP_S = 3600.0
 KEYS_AGAIN_S = 5.0  # made-up key ids don't make us ask for each
@@ -63,9 +64,7 @@ async def _ask_json(
     """Return the JSON object that the provider answers. Raises NotSignedIn, ProviderFailed."""
     try:
         async with (
-            aiohttp.ClientSession(
-                timeout=aiohttp.ClientTimeout(total=LIMIT_S), trust_env=True
-            ) as session,
+            open_session(timeout=aiohttp.ClientTimeout(total=LIMIT_S), trust_env=True) as session,
             session.request(
                 method,
                 url,
@@ -77,8 +76,10 @@ async def _ask_json(
         ):
             body = await read_up_to(answer, ANSWER_MOST)
             status = answer.status
-    except (aiohttp.ClientError, TimeoutError, OSError, ValueError) as error:
-        raise ProviderFailed(str(error) or "no answer in time") from error
+    except TimeoutError as error:
+        raise ProviderFailed("no answer in time") from error
+    except (aiohttp.ClientError, OSError, ValueError) as error:
+        raise ProviderFailed(describe_failure(error)) from error
     try:
         found = msgspec.json.decode(body, type=dict[str, Any])
     except msgspec.MsgspecError as error:

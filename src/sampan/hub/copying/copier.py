@@ -10,18 +10,16 @@ import msgspec
 
 from sampan.hub.tidying.retention import find_subject_digest
 from sampan.lib.concurrency.workers import Workers
-from sampan.oci import mediatypes
 from sampan.oci.descriptor import Descriptor
 from sampan.registry.client import Repository, is_missing
 from sampan.registry.failures import ErrorAnswer
 from sampan.registry.fetcher import stream_blob
 from sampan.registry.pusher import BlobPusher
 from sampan.registry.referrers import Referrers, add_referrers, list_referrers, name_listing
-from sampan.registry.resolver import ManifestBlob, fetch_manifest
+from sampan.registry.resolver import ManifestBlob, ask_digest, fetch_manifest
 
 _MOST_DEPTH = 4  # an index in an index
 _SUFFIXES = (".sig", ".att", ".sbom")
-_ACCEPT = {"Accept": ", ".join(mediatypes.ACCEPTED)}
 
 
 class _Document(msgspec.Struct, frozen=True):
@@ -109,9 +107,8 @@ class Copier:
 async def _ask_digest(repository: Repository, tag: str) -> str:
     """Return a tag's digest, or "" if unknown. Uses HEAD, which doesn't count as a pull."""
     try:
-        async with repository.request("HEAD", f"manifests/{tag}", headers=_ACCEPT) as response:
-            return response.headers.get("Docker-Content-Digest", "")
+        return await ask_digest(repository, tag, insist=True) or ""
     except ErrorAnswer as error:
-        if is_missing(error):
+        if is_missing(error) or error.status == 403:  # so Artifactory says that it has none
             return ""
         raise

@@ -30,15 +30,15 @@ from sampan.lib.web.proxies import Proxies
 from sampan.oci.reference import Reference
 from sampan.registry.client import PULL, PUSH, Registries, Repository
 from sampan.registry.keychain import ANONYMOUS, Credentials
+from sampan.registry.pages import PAGE_ENTRIES, read_pages
 from sampan.registry.resolver import ManifestResolver
 from sampan.registry.settings import RegistrySettings
-from sampan.registry.transport import read_capped
 
 log = logging.getLogger(__name__)
 
 LOOK_EVERY_S = 5.0
 RENEW_S = 60.0
-_LIST_BYTES = 16 << 20
+
 _CATALOG = "registry:catalog:*"
 
 MakeToken = Callable[[str, str, str], str]  # account, repository, actions
@@ -159,18 +159,14 @@ class Runner(Collaborator):
         """Return the names of all repositories in the rule's source registry."""
         repository = await self._open(registries, rule, rule.source, "catalog", PULL)
         found: list[str] = []
-        path: str | None = "/v2/_catalog?n=1000"
-        while path is not None:
-            try:
-                async with repository.request("GET", path, scopes=(_CATALOG,)) as response:
-                    body = await read_capped(response, _LIST_BYTES)
-                    following = response.links.get("next")
-            except SampanError as error:
-                raise InvalidArgument(
-                    f"{rule.source.host} doesn't list its images: a rule for each, without *, works"
-                ) from error
-            found += msgspec.json.decode(body, type=_Catalog).repositories or []
-            path = str(following["url"]) if following else None
+        path = f"/v2/_catalog?n={PAGE_ENTRIES}"
+        try:
+            async for _, page in read_pages(repository, path, scopes=(_CATALOG,)):
+                found += msgspec.json.decode(page.body, type=_Catalog).repositories or []
+        except (SampanError, msgspec.MsgspecError) as error:
+            raise InvalidArgument(
+                f"{rule.source.host} doesn't list its images: a rule for each, without *, works"
+            ) from error
         return found
 
     async def _open(

@@ -15,14 +15,13 @@ from sampan.oci import mediatypes
 from sampan.oci.descriptor import Descriptor
 from sampan.oci.digest import parse_digest
 from sampan.registry.client import PULL, Registries, Repository
-from sampan.registry.resolver import MAX_MANIFEST_BYTES
+from sampan.registry.resolver import ACCEPT, MAX_MANIFEST_BYTES, ask_digest
 from sampan.registry.settings import RegistryEndpoint, RegistrySettings
 from sampan.registry.transport import read_capped
 
 ATTEMPTS = 2  # the clients try again themselves
 MAX_LIST_BYTES = 16 << 20
 BYTES = "application/octet-stream"
-_ACCEPT = {"Accept": ", ".join(mediatypes.ACCEPTED)}
 
 
 class UpstreamClient:
@@ -51,16 +50,14 @@ class UpstreamClient:
     async def ask_digest(self, upstream: Upstream, name: str, tag: str) -> str:
         """Return a tag's digest, or "" if unknown. Uses HEAD, which doesn't count as a pull."""
         repository = await self.open(upstream, name)
-        path = f"manifests/{tag}"
-        async with repository.request("HEAD", path, headers=_ACCEPT, retry=False) as response:
-            return response.headers.get("Docker-Content-Digest", "")
+        return await ask_digest(repository, tag, insist=True) or ""
 
     async def read_manifest(
         self, upstream: Upstream, name: str, reference: str
     ) -> tuple[bytes, str, str]:
         """Return a manifest's bytes, its media type, and the digest that upstream names, or ""."""
         repository = await self.open(upstream, name)
-        async with repository.request("GET", f"manifests/{reference}", headers=_ACCEPT) as response:
+        async with repository.request("GET", f"manifests/{reference}", headers=ACCEPT) as response:
             payload = await read_capped(response, MAX_MANIFEST_BYTES)
             media_type = response.headers.get("Content-Type", "").partition(";")[0]
             if media_type not in mediatypes.ACCEPTED:  # we serve it beside web pages

@@ -1,13 +1,86 @@
-"""Read a limited part of an HTTP response's body."""
+"""Offer gzip to servers and unpack their answers, as Go's HTTP client does.
+
+Only `Content-Encoding: gzip` is unpacked, in any letter case; other bodies stay as they came. So a
+URL gives the same bytes as in Docker. aiohttp's own unpacking doesn't do: it takes a gzip that was
+cut off for whole, and its older releases unpack a bomb in one piece.
+
+The functions here are for the sessions of `open_session` alone.
+"""
 
 import asyncio
+import zlib
+from collections.abc import AsyncGenerator, Mapping
+from contextlib import aclosing, suppress
 
 import aiohttp
 
+AS_STORED = {"Accept-Encoding": "identity"}  # for lengths and ranges, which count stored bytes
+PIECE_BYTES = 256 << 10
+
+_PACKED_BYTES = 32 << 10
+_HEADER_BYTES = 64 << 10  # of one header; signed addresses and cookies outgrow aiohttp's 8 KB
+_GZIP = zlib.MAX_WBITS | 16
+
+
+class BadGzip(aiohttp.ClientError):
+    """A body that is announced as gzip is damaged or incomplete."""
+
+
+def open_session(
+    connector: aiohttp.BaseConnector | None = None,
+    timeout: aiohttp.ClientTimeout | None = None,
+    *,
+    headers: Mapping[str, str] | None = None,
+    buffer_bytes: int = PIECE_BYTES,
+    trust_env: bool = False,
+) -> aiohttp.ClientSession:
+    """Open a session that keeps no cookies and leaves bodies to `read_chunks`."""
+    return aiohttp.ClientSession(
+        connector=connector,
+        timeout=timeout or aiohttp.ClientTimeout(),
+        headers={"User-Agent": "sampan", "Accept-Encoding": "gzip", **(headers or {})},
+        auto_decompress=False,
+        cookie_jar=aiohttp.DummyCookieJar(),
+        read_bufsize=buffer_bytes,
+        max_line_size=_HEADER_BYTES,
+        max_field_size=_HEADER_BYTES,
+        trust_env=trust_env,
+    )
+
+
+def is_gzipped(response: aiohttp.ClientResponse) -> bool:
+    return response.headers.get("Content-Encoding", "").lower() == "gzip"
+
+
+async def read_chunks(response: aiohttp.ClientResponse) -> AsyncGenerator[bytes, None]:
+    """Yield the body, unpacked in pieces of at most PIECE_BYTES. Raises aiohttp.ClientError."""
+    if not is_gzipped(response):
+        async for chunk in response.content.iter_any():
+            yield chunk
+        return
+    member = None  # a gzip may have several
+    async for chunk in response.content.iter_chunked(_PACKED_BYTES):
+        packed = chunk
+        while packed:
+            if member is None or member.eof:
+                member = zlib.decompressobj(_GZIP)
+            try:
+                piece = member.decompress(packed, PIECE_BYTES)
+            except zlib.error as error:
+                raise BadGzip(f"gzip: {str(error).rpartition(': ')[2]}") from error
+            packed = member.unused_data if member.eof else member.unconsumed_tail
+            if piece:
+                yield piece
+            await asyncio.sleep(0)  # few bytes from the network can be much work
+    if member is not None and not member.eof:
+        raise BadGzip("unexpected EOF")
+
 
 async def read_up_to(response: aiohttp.ClientResponse, most_bytes: int) -> bytes:
-    """Return the body's first `most_bytes`, in however many pieces they arrive."""
-    try:
-        return await response.content.readexactly(most_bytes)
-    except asyncio.IncompleteReadError as shorter:
-        return shorter.partial
+    """Return the unpacked body's first `most_bytes`; of a damaged gzip, what could be unpacked."""
+    head = bytearray()
+    with suppress(BadGzip):
+        async with aclosing(read_chunks(response)) as chunks:
+            while len(head) < most_bytes and (chunk := await anext(chunks, b"")):
+                head += chunk
+    return bytes(head[:most_bytes])

@@ -14,10 +14,11 @@ import aiohttp
 from yarl import URL
 
 from sampan.lib.tls import client_context
+from sampan.lib.web.bodies import open_session
 from sampan.lib.web.proxies import read_proxies
 
 REDIRECTS = 10  # as Go's client
-_REDIRECT_STATUSES = frozenset({301, 302, 303, 307, 308})
+REDIRECT_STATUSES = frozenset({301, 302, 303, 307, 308})
 
 
 class TooManyRedirects(aiohttp.ClientError):
@@ -29,19 +30,17 @@ class TooManyRedirects(aiohttp.ClientError):
 async def open_url(
     url: str, limits: aiohttp.ClientTimeout, *, authorization: str = ""
 ) -> AsyncIterator[aiohttp.ClientResponse]:
-    """GET a URL, follow redirects, and yield the response, whatever its status, not decompressed.
+    """GET a URL, follow redirects, and yield the response, whatever its status, for bodies.py.
 
     Raises aiohttp.ClientError, TimeoutError, OSError and ValueError.
     """
     proxies = read_proxies(os.environ)
-    target = first = URL(url)
+    target = first = parse_url(url)
     if authorization:
         target = first = first.with_user(None)  # aiohttp takes one of the two
-    async with aiohttp.ClientSession(
-        timeout=limits, auto_decompress=False, cookie_jar=aiohttp.DummyCookieJar()
-    ) as session:
+    async with open_session(timeout=limits) as session:
         for _ in range(REDIRECTS + 1):
-            own = authorization and target.origin() == first.origin()
+            own = authorization and is_same_origin(target, first)
             headers = {"Authorization": authorization} if own else None
             proxy = proxies.find(str(target))
             encrypts = target.scheme == "https" or (proxy or "").startswith("https:")
@@ -53,8 +52,19 @@ async def open_url(
                 allow_redirects=False,
             ) as response:
                 location = response.headers.get("Location")
-                if response.status not in _REDIRECT_STATUSES or location is None:
+                if response.status not in REDIRECT_STATUSES or location is None:
                     yield response
                     return
-                target = target.join(URL(location))
+                target = target.join(parse_url(location))
         raise TooManyRedirects
+
+
+def parse_url(text: str) -> URL:
+    """Parse a URL and keep its escapes, which a signature may cover, unless it needs more."""
+    return URL(text, encoded=text.isascii() and text.isprintable() and " " not in text)
+
+
+def is_same_origin(one: URL, other: URL) -> bool:
+    """Compare scheme, host and port; proxies often write out a port that is the default."""
+    same_host = (one.host or "").lower() == (other.host or "").lower()
+    return same_host and (one.scheme, one.port) == (other.scheme, other.port)

@@ -26,7 +26,9 @@ def describe_failure(error: Any) -> str:
             return "http: server gave HTTP response to HTTPS client"
         return f"tls: {cause}"
     if isinstance(error, aiohttp.ClientConnectorError):
-        return f"dial tcp {error.host}:{error.port}: connect: {_describe_os_error(error.os_error)}"
+        via = "proxyconnect tcp: " if isinstance(error, aiohttp.ClientProxyConnectionError) else ""
+        reason = _describe_os_error(error.os_error)
+        return f"{via}dial tcp {error.host}:{error.port}: connect: {reason}"
     if isinstance(error, aiohttp.ServerTimeoutError | TimeoutError):
         return "net/http: request canceled (Client.Timeout exceeded while awaiting headers)"
     if isinstance(error, aiohttp.ServerDisconnectedError | aiohttp.ClientPayloadError):
@@ -36,6 +38,8 @@ def describe_failure(error: Any) -> str:
 
 def _describe_other(error: BaseException) -> str:
     """Describe a request's error that has no special wording, as Go would where possible."""
+    if isinstance(error, aiohttp.ClientHttpProxyError):  # its own text has the proxy's password
+        return f"proxyconnect: {error.status} {error.message}"
     if isinstance(error, OSError):
         return _describe_os_error(error)
     if isinstance(error, UnicodeError):  # Python's codec for names of hosts

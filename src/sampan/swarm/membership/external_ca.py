@@ -19,7 +19,7 @@ import msgspec
 from sampan.errors import InvalidArgument, Unavailable
 from sampan.lib.log import fields
 from sampan.lib.tls import client_context
-from sampan.lib.web.bodies import read_up_to
+from sampan.lib.web.bodies import open_session, read_up_to
 from sampan.lib.web.failures import describe_failure
 from sampan.swarm import ca
 from sampan.swarm.ca import NodeSubject
@@ -147,7 +147,7 @@ class ExternalSigner(msgspec.Struct, frozen=True):
         for url in urls:
             try:
                 async with self._open_session(root) as session, session.get(url) as response:
-                    await response.read()
+                    await read_up_to(response, MOST_BYTES)
             except (TimeoutError, aiohttp.ClientError, OSError, ValueError) as error:
                 log.warning(fields("external CA", url=url, reason=describe_failure(error)))
             else:
@@ -182,11 +182,9 @@ class ExternalSigner(msgspec.Struct, frozen=True):
         return answer.result.certificate
 
     def _open_session(self, root: str) -> aiohttp.ClientSession:
-        return aiohttp.ClientSession(
-            connector=aiohttp.TCPConnector(ssl=self._make_context(root)),
-            timeout=aiohttp.ClientTimeout(total=ANSWER_S),
-            headers={"Content-Type": "application/json"},
-        )
+        connector = aiohttp.TCPConnector(ssl=self._make_context(root))
+        headers = {"Content-Type": "application/json"}
+        return open_session(connector, aiohttp.ClientTimeout(total=ANSWER_S), headers=headers)
 
     def _make_context(self, root: str) -> ssl.SSLContext:
         context = client_context()

@@ -22,6 +22,7 @@ import msgspec
 from msgspec import Struct
 
 from sampan.errors import Unavailable
+from sampan.lib.web.bodies import AS_STORED, open_session
 from sampan.lib.web.failures import describe_failure
 from sampan.swarm.concurrency import split_lines
 from sampan.swarm.peer import faults
@@ -154,7 +155,7 @@ class PeerClient:
         if self._closed:
             raise NodeUnreachable(address, "the client is closed")
         if self._session is None:
-            self._session = aiohttp.ClientSession(connector=aiohttp.TCPConnector(limit=0))
+            self._session = open_session(aiohttp.TCPConnector(limit=0), headers=AS_STORED)
         limits = aiohttp.ClientTimeout(total=None, sock_connect=CONNECT_S, sock_read=silence_s)
         try:
             async with self._session.request(

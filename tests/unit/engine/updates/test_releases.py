@@ -1,10 +1,13 @@
+import asyncio
+import time
 from contextlib import asynccontextmanager
+from itertools import cycle
 
 import pytest
 from aiohttp import web
 from aiohttp.test_utils import RawTestServer
 
-from sampan.engine.updates.releases import Releases
+from sampan.engine.updates.releases import ANSWER_S, Releases
 from sampan.errors import SampanError
 from sampan.oci.reference import parse_reference
 from sampan.registry.client import Registries
@@ -15,7 +18,7 @@ DIGEST = "sha256:" + "1" * 64
 
 
 @asynccontextmanager
-async def serve(answer):
+async def serve(answer, clock=time.monotonic):
     asked = []
 
     async def handle(request):
@@ -28,7 +31,11 @@ async def serve(answer):
     registries = Registries(RegistrySettings())
     async with RawTestServer(handle) as server:
         try:
-            yield Releases(registries), parse_reference(f"127.0.0.1:{server.port}/app:1"), asked
+            yield (
+                Releases(registries, clock),
+                parse_reference(f"127.0.0.1:{server.port}/app:1"),
+                asked,
+            )
         finally:
             await registries.close()
 
@@ -42,10 +49,10 @@ async def test_a_digest_costs_one_head_request():
 
 async def test_unchanged_pages_of_tags_are_not_sent_again():
     def answer(request):
-        tag = "2" if request.query else "1"
+        tag = "2" if "last" in request.query else "1"
         if request.headers.get("If-None-Match") == tag:
             return web.Response(status=304)
-        link = {} if request.query else {"Link": '</v2/app/tags/list?last=1>; rel="next"'}
+        link = {} if tag == "2" else {"Link": '</v2/app/tags/list?last=1>; rel="next"'}
         return web.json_response({"tags": [tag]}, headers={"ETag": tag, **link})
 
     async with serve(answer) as (releases, reference, asked):
@@ -63,3 +70,41 @@ async def test_a_registry_that_answers_429_is_left_alone():
         with pytest.raises(SampanError, match="limits requests"):
             await releases.fetch_tags(reference, ANONYMOUS)
     assert asked == [("HEAD", 429)]
+
+
+async def test_one_passing_429_is_tried_again(monkeypatch):
+    monkeypatch.setattr("sampan.registry.failures.PAUSE_S", 0.0)
+    good = {"text": '{"tags": ["1"]}', "headers": {"Docker-Content-Digest": DIGEST}}
+    answers = cycle([{"status": 429, "text": "retry-after: 331µs, allowed: 44000/minute"}, good])
+    async with serve(lambda _: web.Response(**next(answers))) as (releases, reference, _):
+        assert await releases.fetch_tags(reference, ANONYMOUS) == ["1"]
+        assert await releases.fetch_digest(reference, ANONYMOUS) == DIGEST
+
+
+async def test_the_pause_grows_while_429_lasts_and_is_short_again_later(monkeypatch):
+    monkeypatch.setattr("sampan.registry.failures.PAUSE_S", 0.0)
+    now_s = 0.0
+    async with serve(lambda _: web.Response(status=429), lambda: now_s) as (releases, reference, _):
+        for wait_s, pause_s in [(0, 60), (60, 120), (3600, 240), (86400, 60)]:
+            now_s += wait_s
+            asks = [releases.fetch_digest(reference, ANONYMOUS) for _ in range(3)]
+            assert all(
+                "429" in str(one) for one in await asyncio.gather(*asks, return_exceptions=True)
+            )
+            with pytest.raises(SampanError, match=f"asked again in {pause_s} s"):
+                await releases.fetch_tags(reference, ANONYMOUS)
+
+
+async def test_the_time_limit_is_for_each_page(monkeypatch):
+    loop, passed_s = asyncio.get_running_loop(), 0.0
+    monkeypatch.setattr(loop, "time", lambda: time.monotonic() + passed_s)
+
+    def answer(request):
+        nonlocal passed_s
+        passed_s += ANSWER_S / 2
+        tag = int(request.query.get("last", 0)) + 1
+        link = {"Link": f'<list?last={tag}>; rel="next"'} if tag < 5 else {}
+        return web.json_response({"tags": [str(tag)]}, headers=link)
+
+    async with serve(answer) as (releases, reference, _):
+        assert await releases.fetch_tags(reference, ANONYMOUS) == ["1", "2", "3", "4", "5"]

@@ -99,3 +99,12 @@ async def test_redirects_have_an_end():
         server.answer = "302 Found\r\nLocation: /again\r\n\r\n"
         with pytest.raises(TooManyRedirects):
             await fetch(f"http://{server.host}/x")
+
+
+async def test_the_escapes_of_signed_addresses_stay_as_they_are():
+    async with Server().running() as first, Server().running() as second:
+        first.answer = f"302 Found\r\nLocation: http://{second.host}/%7ey?s=a%2Fb%3a\r\n\r\n"
+        await fetch(f"http://{first.host}/x?s=%2F")
+        await fetch(f"http://{second.host}/ä b")
+    targets = [head.split()[1] for head in (*first.heads, *second.heads)]
+    assert targets == ["/x?s=%2F", "/%7ey?s=a%2Fb%3a", "/%C3%A4%20b"]

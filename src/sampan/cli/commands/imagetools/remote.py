@@ -4,8 +4,9 @@ The engine has no part in it. A blob is copied through this machine only if the 
 it from the source.
 """
 
-from collections.abc import AsyncGenerator, AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
+from functools import partial
 
 import msgspec
 
@@ -22,7 +23,8 @@ from sampan.oci.mediatypes import MANIFESTS
 from sampan.oci.platform import normalise
 from sampan.oci.reference import Reference
 from sampan.registry.client import PUSH, Registries, Repository
-from sampan.registry.pusher import CHUNK_BYTES, BlobPusher
+from sampan.registry.fetcher import stream_blob
+from sampan.registry.pusher import BlobPusher
 from sampan.registry.resolver import ManifestBlob, ManifestResolver, fetch_manifest, fetch_small
 from sampan.registry.settings import RegistrySettings
 
@@ -129,10 +131,5 @@ async def _copy_blobs(
             continue  # `urls`: whoever pulls gets it elsewhere
         if mounts and await ours.mount(digest, mounts):
             continue
-
-        async def chunks(digest: Digest = digest) -> AsyncGenerator[bytes, None]:
-            async with theirs.request("GET", f"blobs/{digest}") as response:
-                async for chunk in response.content.iter_chunked(CHUNK_BYTES):
-                    yield chunk
-
+        chunks = partial(stream_blob, theirs, part)
         await ours.upload_stream(digest, part.size, chunks, lambda _: None)

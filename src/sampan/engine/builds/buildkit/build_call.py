@@ -29,6 +29,7 @@ class BuildCall(Struct, frozen=True, kw_only=True):
     name: str = ""
     imports: tuple[CacheOption, ...] = ()
     exports: tuple[CacheOption, ...] = ()
+    cache_paths: frozenset[str] = frozenset()  # of the caches that the client itself named
     policy: str = ""  # the session that decides about sources
     uploads: SessionUploads | None = None
     keep: Callable[[SnapshotKey], None] | None = None  # see Workspaces

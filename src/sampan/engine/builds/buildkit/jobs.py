@@ -94,7 +94,8 @@ class BuildJob(Collaborator, kw_only=True):
 
     async def import_caches(self, wanted: Sequence[CacheOption]) -> list[ImportedCache]:
         """Read the caches of --cache-from; warn of each that can't be read."""
-        warn, stores = self.call.vertices.warn, make_store_finder(self.sessions, self.call.session)
+        warn = self.call.vertices.warn
+        stores = make_store_finder(self.sessions, self.call, self.builds.workers)
         return await self.builds.caches.sources(wanted, self.credentials, warn, stores)
 
     async def export_caches(
@@ -103,17 +104,18 @@ class BuildJob(Collaborator, kw_only=True):
         """Write the caches of --cache-to, except inline ones; return the answers for the client."""
         call = self.call
         answers: dict[str, str] = {}
-        write, stores = self.builds.caches.write, make_store_finder(self.sessions, call.session)
+        write = self.builds.caches.write
+        stores = make_store_finder(self.sessions, call, self.builds.workers)
         for target in call.exports:
             if target.kind == INLINE:
                 continue
             try:
                 with call.vertices.begin(f"exporting cache to {target.kind}"):
                     answer = await write(target, steps, states, self.credentials, stores)
-            except SampanError as error:
+            except (SampanError, OSError) as error:
                 if not target.may_fail:
                     raise
-                call.vertices.warn(f"the build cache was not written: {error.message}")
+                call.vertices.warn(f"the build cache was not written: {error}")
                 continue
             answers.update(answer)
             if answer and sum(one.kind == LOCAL for one in call.exports) > 1:  # BuildKit has one

@@ -93,6 +93,10 @@ class RunningBuild:
             name=self.name,
             imports=self.imports,
             exports=self.exports,
+            cache_paths=frozenset(
+                one.options.get("src") or one.options.get("dest", "")
+                for one in (*self.imports, *self.exports)
+            ),
             policy=self.policy,
             uploads=self.uploads,
             keep=self.left.keep if self.left is not None else None,

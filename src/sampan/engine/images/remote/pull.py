@@ -35,16 +35,18 @@ from sampan.engine.images.remote.fetch_layers import (
 )
 from sampan.engine.images.remote.layer_tasks import run_concurrently
 from sampan.engine.images.remote.proof import DiffIdsMismatch, Prover
-from sampan.errors import Denied, Unsupported
+from sampan.errors import Denied, SampanError, Unsupported
 from sampan.lib.ids import short
 from sampan.oci import image_config
 from sampan.oci.descriptor import Descriptor, Platform
 from sampan.oci.digest import Digest, InvalidDigest, parse_digest
 from sampan.oci.image_config import ImageSpec
 from sampan.oci.reference import Reference, parse_reference
+from sampan.registry.client import MIRROR_FAILURES
 from sampan.registry.keychain import Credentials
 from sampan.registry.resolver import (
-    MIRROR_FAILURES,
+    MAX_MANIFEST_BYTES,
+    ManifestBlob,
     ManifestResolver,
     ResolvedManifest,
     fetch_small,
@@ -142,9 +144,10 @@ class Puller(StoreUser, kw_only=True):
     ) -> Pulled:
         """Pull one tag or digest, moving on to the next endpoint when a mirror fails."""
         failed: list[str] = []  # mirrors
+        stored = self._find_manifest if resolver is self.resolver else None  # nodes know no HEAD
         while True:
             resolved = await resolver.resolve(
-                reference, credentials=credentials, platform=platform, without=failed
+                reference, credentials=credentials, platform=platform, without=failed, stored=stored
             )
             if not failed:
                 row = reference.digest or reference.tag or ""
@@ -160,6 +163,19 @@ class Puller(StoreUser, kw_only=True):
                 if not resolved.repository.endpoint.mirror:
                     raise
                 failed.append(resolved.repository.endpoint.base)
+
+    async def _find_manifest(self, digest: Digest) -> ManifestBlob | None:
+        """Return a manifest or index from the store; None if it isn't here."""
+
+        def read() -> ManifestBlob | None:
+            is_small = self.content.size(digest) <= MAX_MANIFEST_BYTES
+            descriptor = self.images.tops.descriptor(digest) if is_small else None
+            return ManifestBlob(descriptor, self.content.read(digest)) if descriptor else None
+
+        try:
+            return await self.workers.run(read)
+        except SampanError:  # it is missing, or another kind of blob
+            return None
 
     async def _fetch_and_name(
         self, resolved: ResolvedManifest, lease: Lease, report: Report

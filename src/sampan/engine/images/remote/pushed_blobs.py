@@ -2,6 +2,7 @@
 
 With that, a second push finds a layer without compressing it again, and a push to another
 repository of the same registry can mount it. These are hints: the registry is asked each time.
+Garbage collection removes those of layers that no image has.
 """
 
 from collections.abc import Iterable, Sequence

@@ -2,8 +2,8 @@
 
     connecting 30 s, silence 5 minutes, all of it 6 hours, 64 GiB
 
-The body is never kept: it goes through chunk by chunk, and a limit that is passed ends it. What is
-compressed stays so. How a URL is fetched, and with which proxies, is lib/web/download.py's.
+The body is never kept: it goes through chunk by chunk, and a limit that is passed ends it. The
+size is counted after `Content-Encoding` was unpacked. lib/web/download.py fetches the URL.
 """
 
 import re
@@ -16,12 +16,11 @@ from yarl import URL
 
 from sampan.errors import InvalidArgument, NotFound, SampanError, Unavailable
 from sampan.lib.units import human_size
-from sampan.lib.web.bodies import read_up_to
+from sampan.lib.web.bodies import is_gzipped, read_chunks, read_up_to
 from sampan.lib.web.download import open_url
 from sampan.lib.web.failures import describe_failure
 from sampan.lib.web.url_secrets import hide_credentials
 
-_CHUNK = 256 << 10
 _SAID_BYTES = 1024  # of an error's body
 _NOT_IN_HOSTS = re.compile(r"[%\s/\\]")
 
@@ -106,7 +105,7 @@ class RemoteArchives:
             with _reporting_failures(url):
                 response = await stack.enter_async_context(open_url(url, timeout))
                 await _check_status(url, response)
-            size_bytes = response.content_length or 0
+            size_bytes = 0 if is_gzipped(response) else response.content_length or 0
             if size_bytes > limits.max_bytes:
                 raise TooLarge(url, limits.max_bytes)
             yield RemoteArchive(size_bytes, self._read_chunks(url, response))
@@ -116,7 +115,7 @@ class RemoteArchives:
     ) -> AsyncIterator[bytes]:
         """Yield the response's body in chunks; raise TooLarge beyond the size limit."""
         count = 0
-        pieces = response.content.iter_chunked(_CHUNK)
+        pieces = read_chunks(response)
         while True:
             with _reporting_failures(url):
                 chunk = await anext(pieces, b"")

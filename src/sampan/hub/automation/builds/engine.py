@@ -21,7 +21,7 @@ from msgspec import Struct
 
 from sampan.errors import InvalidArgument, Unavailable
 from sampan.lib.tls import client_context
-from sampan.lib.web.bodies import read_up_to
+from sampan.lib.web.bodies import AS_STORED, open_session, read_up_to
 from sampan.lib.web.failures import describe_failure
 
 _LINE_BYTES = 4 << 20
@@ -173,8 +173,8 @@ class Engine:
         else:
             connector = aiohttp.TCPConnector(ssl=self._tls or True)
         timeout = aiohttp.ClientTimeout(total=None, sock_connect=_CONNECT_S)
-        async with aiohttp.ClientSession(
-            connector=connector, timeout=timeout, read_bufsize=_LINE_BYTES, trust_env=False
+        async with open_session(
+            connector, timeout, headers=AS_STORED, buffer_bytes=_LINE_BYTES
         ) as session:
             yield session
 

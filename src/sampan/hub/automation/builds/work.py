@@ -104,6 +104,7 @@ class BuildWork(Collaborator, kw_only=True):
     """Carries out builds, several at once. `registry` is the hub as the engine reaches it."""
 
     registry: str
+    registry_names: frozenset[str]  # for which a build may pull with its account's rights
     scratch: Path
     limit_s: int
     database: HubDatabase
@@ -197,7 +198,10 @@ class BuildWork(Collaborator, kw_only=True):
             cache_space=self._name_cache_space(permit),
             dockerfile=build.dockerfile,
             arguments=sources.read_arguments(permit.source, self.sealer),
-            registries={host: {"identitytoken": token, "serveraddress": host}},
+            registries={
+                name: {"identitytoken": token, "serveraddress": name}
+                for name in self.registry_names
+            },
         )
         out.line(f"Building {host}/{permit.repository.path}:{build.tag} with {build.dockerfile}")
         stages = StageImages()

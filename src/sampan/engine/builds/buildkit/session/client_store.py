@@ -6,10 +6,14 @@ index of the directory themselves, from what the build answers.
 
 from collections.abc import AsyncIterator
 from functools import partial
+from pathlib import Path
 
+from sampan.engine.builds.buildkit.build_call import BuildCall
 from sampan.engine.builds.buildkit.session.sessions import ClientSessions
+from sampan.engine.builds.cache_directory import EngineDirectory
 from sampan.engine.builds.cache_store import BlobStore, StoreOf
 from sampan.errors import DataLoss, Unsupported
+from sampan.lib.concurrency.workers import Workers
 from sampan.oci.digest import Digest
 from sampan.rpc.calls import CallFailed, GrpcCaller
 from sampan.wire.buildkit.common import Code
@@ -68,14 +72,18 @@ class ClientStore:
             raise DataLoss(f"{digest} has {offset} bytes instead of {size_bytes}")
 
 
-def make_store_finder(sessions: ClientSessions, session: str) -> StoreOf:
-    """Return a function that opens the client's cache directories, or raises Unsupported."""
+def make_store_finder(sessions: ClientSessions, call: BuildCall, workers: Workers) -> StoreOf:
+    """Return a function that opens the build's cache directories, or raises Unsupported.
+
+    Of the engine's machine it opens only those that the client named, none that a frontend names.
+    """
 
     async def find(path: str) -> BlobStore:
-        caller = await sessions.get(session) if session else None
-        if caller is None or not caller.supports(WRITE):
-            text = "build caches of type local need a client that lends the directory"
-            raise Unsupported(text, hint="upgrade the client")
-        return ClientStore(caller, f"{CACHE_STORE}{path}")
+        caller = await sessions.get(call.session) if call.session else None
+        if caller is not None and caller.supports(WRITE):
+            return ClientStore(caller, f"{CACHE_STORE}{path}")
+        if path.startswith("/") and path in call.cache_paths:
+            return EngineDirectory(Path(path), workers)
+        raise Unsupported(f"the client doesn't lend the directory of the build cache {path}")
 
     return find

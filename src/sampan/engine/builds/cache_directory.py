@@ -1,0 +1,70 @@
+"""Build caches in a directory of the engine's machine, for clients that lend no directory.
+
+Early releases of `sampan build` send only the absolute path of a `type=local` cache. The engine
+then does their part too: it keeps the blobs, and an index that names the cache written last.
+"""
+
+import shutil
+from collections.abc import AsyncIterator
+from pathlib import Path
+
+from msgspec import Struct
+
+from sampan.lib.atomicfile import write_atomic
+from sampan.lib.concurrency.thread_streams import (
+    BlockingSink,
+    BlockingSource,
+    stream_from_thread,
+    stream_to_thread,
+)
+from sampan.lib.concurrency.workers import Workers
+from sampan.lib.ids import random_id
+from sampan.oci import mediatypes
+from sampan.oci.descriptor import Descriptor
+from sampan.oci.digest import Digest, parse_digest
+from sampan.oci.manifest import Index, encode, parse_manifest
+from sampan.store.layout.documents import INDEX, LAYOUT, LAYOUT_DOCUMENT, blob_path
+
+_MODE = 0o644  # the client's user isn't the engine's
+
+
+class EngineDirectory(Struct, frozen=True):
+    """See cache_store.BlobStore. Its methods raise OSError."""
+
+    root: Path
+    workers: Workers
+
+    def pieces(self, digest: Digest) -> AsyncIterator[bytes]:
+        def read(out: BlockingSink) -> None:
+            with (self.root / blob_path(parse_digest(digest))).open("rb") as source:
+                shutil.copyfileobj(source, out)
+
+        return stream_from_thread(read)
+
+    async def write(self, digest: Digest, _size_bytes: int, data: AsyncIterator[bytes], /) -> None:
+        """Store a blob under its digest once it is whole, unless it is there."""
+        target = self.root / blob_path(digest)
+
+        def take(source: BlockingSource) -> None:
+            target.parent.mkdir(parents=True, exist_ok=True)
+            partial = target.with_name(f".{random_id()}")
+            try:
+                with partial.open("xb") as out:
+                    out.writelines(iter(lambda: source.read(1 << 20), b""))
+                partial.rename(target)
+            finally:
+                partial.unlink(missing_ok=True)
+
+        if not await self.workers.run(target.exists):
+            await stream_to_thread(data, take)
+
+    def read_index(self) -> Digest | None:
+        """Return the digest of the cache's manifest, if there is one. Blocks."""
+        index = parse_manifest((self.root / INDEX).read_bytes(), mediatypes.OCI_INDEX)
+        return index.manifests[-1].digest if isinstance(index, Index) and index.manifests else None
+
+    def write_index(self, entry: Descriptor) -> None:
+        """Make `entry` the directory's cache: the commit point. Blocks."""
+        index = Index(mediaType=mediatypes.OCI_INDEX, manifests=(entry,))
+        write_atomic(self.root / LAYOUT, LAYOUT_DOCUMENT, mode=_MODE)
+        write_atomic(self.root / INDEX, encode(index), mode=_MODE)

@@ -1,0 +1,116 @@
+"""Lists that registries give in pages: tags, referrers and repositories.
+
+Pages of 1,000 entries are asked for: ghcr.io gives only 100 unless asked, and ECR refuses more.
+Quay gives 100 whatever is asked, and others give all entries at once.
+"""
+
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from contextlib import suppress
+from urllib.parse import urlencode
+
+import msgspec
+
+from sampan.errors import DataLoss
+from sampan.registry.client import MIRROR_FAILURES, Repository
+from sampan.registry.failures import ErrorAnswer
+from sampan.registry.transport import read_capped
+
+PAGE_ENTRIES = 1000
+MOST_PAGES = 10_000
+MOST_BYTES = 128 << 20  # of all pages of a list
+
+
+class Page(msgspec.Struct, frozen=True):
+    """`following` is the next page's URL, or "" if the registry names none."""
+
+    body: bytes
+    following: str
+    etag: str
+
+
+class _Tags(msgspec.Struct, frozen=True):
+    tags: list[str] | None = None
+
+
+async def read_pages(
+    repository: Repository,
+    path: str,
+    *,
+    scopes: Sequence[str] = (),
+    known: Mapping[str, Page] | None = None,
+) -> AsyncIterator[tuple[str, Page]]:
+    """Yield each page with its URL; `known` pages, by URL, are only sent again if they changed.
+
+    Raises ErrorAnswer, Unreachable, and DataLoss or InvalidArgument for a list without an end.
+    """
+    url, left_bytes, seen = repository.url(path), MOST_BYTES, set[str]()
+    while url:
+        if url in seen or len(seen) == MOST_PAGES:
+            raise DataLoss(f"the list at {repository.url(path)} has no end after {len(seen)} pages")
+        seen.add(url)
+        page = known.get(url) if known else None
+        headers = {"If-None-Match": page.etag} if page else {}
+        async with repository.request(
+            "GET", url, headers=headers, expect=(200, 304) if page else (200,), scopes=scopes
+        ) as response:
+            if page is None or response.status == 200:
+                body = await read_capped(response, left_bytes)
+                page = Page(body, "", response.headers.get("ETag", ""))
+            if link := response.links.get("next"):
+                page = Page(page.body, str(link["url"]), page.etag)
+        yield url, page
+        url, left_bytes = page.following, left_bytes - len(page.body)
+
+
+async def list_tags(
+    sources: AsyncIterator[Repository],
+    *,
+    known: Mapping[str, Page] | None = None,
+    note: Callable[[str, Page], None] = lambda *_: None,
+) -> list[str]:
+    """Return a repository's tags, and pass each page to `note`. Raises as `read_pages` does.
+
+    A mirror may list only the tags that it has cached. So mirrors are only asked if the registry
+    itself is out of reach or refuses the name.
+    """
+    mirrors: list[Repository] = []
+    try:
+        async for repository in sources:
+            if not repository.endpoint.mirror:
+                return await _read_tags(repository, known, note)
+            mirrors.append(repository)
+    except MIRROR_FAILURES as error:
+        is_busy = isinstance(error, ErrorAnswer) and (error.status == 429 or error.status >= 500)
+        for mirror in () if is_busy else mirrors:
+            with suppress(*MIRROR_FAILURES):
+                return await _read_tags(mirror, known, note)
+        raise
+    raise AssertionError("a domain without endpoints")
+
+
+async def _read_tags(
+    repository: Repository, known: Mapping[str, Page] | None, note: Callable[[str, Page], None]
+) -> list[str]:
+    """Read all pages of tags. A full page that names no next one is continued by `last`."""
+    found: dict[str, None] = {}
+    query = urlencode({"n": PAGE_ENTRIES})
+    for _ in range(MOST_PAGES):
+        before, tags = len(found), list[str]()
+        try:
+            path = f"tags/list?{query}".removesuffix("?")
+            async for url, page in read_pages(repository, path, known=known):
+                tags = msgspec.json.decode(page.body, type=_Tags).tags or []
+                found |= dict.fromkeys(tags)
+                note(url, page)
+        except msgspec.MsgspecError as error:
+            host = repository.endpoint.host
+            raise DataLoss(f"{host} sent an invalid list of tags: {error}") from error
+        except ErrorAnswer as error:
+            if error.status not in {400, 405} or not query:
+                raise
+            query = ""  # its pages are smaller, or it knows no `last`
+            continue
+        if len(tags) != PAGE_ENTRIES or len(found) == before or not query:
+            return list(found)
+        query = urlencode({"n": PAGE_ENTRIES, "last": tags[-1]})
+    raise DataLoss(f"the list of tags has no end after {MOST_PAGES} pages")
