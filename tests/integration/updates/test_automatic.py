@@ -13,7 +13,7 @@ QUICK = ("-l", "org.sampan.update.monitor=1s", "--stop-signal", "KILL")
 
 class WithTags(Handler):
     def do_GET(self):  # noqa: N802 - the name in its base
-        if not self.path.endswith("/tags/list"):
+        if "/tags/list" not in self.path:
             super().do_GET()
             return
         name = self.path.split("/")[2]

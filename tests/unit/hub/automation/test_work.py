@@ -110,6 +110,7 @@ def build(world, engine, *, caching=True, who="bob"):
         async with engine.serving() as client:
             work = BuildWork(
                 registry="hub:5000",
+                registry_names=frozenset({"hub:5000"}),
                 scratch=place,
                 limit_s=3600,
                 database=world.database,
