@@ -20,7 +20,7 @@ MOST_PAGES = 10_000
 MOST_BYTES = 128 << 20  # of all pages of a list
 
 
-class Page(msgspec.Struct, frozen=True):
+class ListPage(msgspec.Struct, frozen=True):
     """`following` is the next page's URL, or "" if the registry names none."""
 
     body: bytes
@@ -37,8 +37,8 @@ async def read_pages(
     path: str,
     *,
     scopes: Sequence[str] = (),
-    known: Mapping[str, Page] | None = None,
-) -> AsyncIterator[tuple[str, Page]]:
+    known: Mapping[str, ListPage] | None = None,
+) -> AsyncIterator[tuple[str, ListPage]]:
     """Yield each page with its URL; `known` pages, by URL, are only sent again if they changed.
 
     Raises ErrorAnswer, Unreachable, and DataLoss or InvalidArgument for a list without an end.
@@ -55,9 +55,9 @@ async def read_pages(
         ) as response:
             if page is None or response.status == 200:
                 body = await read_capped(response, left_bytes)
-                page = Page(body, "", response.headers.get("ETag", ""))
+                page = ListPage(body, "", response.headers.get("ETag", ""))
             if link := response.links.get("next"):
-                page = Page(page.body, str(link["url"]), page.etag)
+                page = ListPage(page.body, str(link["url"]), page.etag)
         yield url, page
         url, left_bytes = page.following, left_bytes - len(page.body)
 
@@ -65,8 +65,8 @@ async def read_pages(
 async def list_tags(
     sources: AsyncIterator[Repository],
     *,
-    known: Mapping[str, Page] | None = None,
-    note: Callable[[str, Page], None] = lambda *_: None,
+    known: Mapping[str, ListPage] | None = None,
+    note: Callable[[str, ListPage], None] = lambda *_: None,
 ) -> list[str]:
     """Return a repository's tags, and pass each page to `note`. Raises as `read_pages` does.
 
@@ -89,7 +89,9 @@ async def list_tags(
 
 
 async def _read_tags(
-    repository: Repository, known: Mapping[str, Page] | None, note: Callable[[str, Page], None]
+    repository: Repository,
+    known: Mapping[str, ListPage] | None,
+    note: Callable[[str, ListPage], None],
 ) -> list[str]:
     """Read all pages of tags. A full page that names no next one is continued by `last`."""
     found: dict[str, None] = {}

@@ -18,7 +18,7 @@ from sampan.registry import keychain
 from sampan.registry.client import MIRROR_FAILURES, PULL, Registries
 from sampan.registry.failures import ErrorAnswer
 from sampan.registry.keychain import Credentials
-from sampan.registry.pages import Page, list_tags
+from sampan.registry.pages import ListPage, list_tags
 from sampan.registry.resolver import ask_digest, fetch_manifest, translate
 
 ANSWER_S = 180.0  # for a digest or one page of tags, with the pauses between attempts
@@ -32,7 +32,7 @@ class Releases:
         self._registries = registries
         self._clock = clock
         self._pauses: dict[str, tuple[float, float]] = {}  # by domain: the end, and the length
-        self._pages: dict[str, dict[str, Page]] = {}  # by repository and URL
+        self._pages: dict[str, dict[str, ListPage]] = {}  # by repository and URL
 
     async def fetch_digest(self, reference: Reference, credentials: Credentials) -> Digest:
         """Return the digest that the reference's tag has now, at the first mirror that has it."""
@@ -50,9 +50,9 @@ class Releases:
 
     async def fetch_tags(self, reference: Reference, credentials: Credentials) -> list[str]:
         """Return all tags of the reference's repository, however long its pages take together."""
-        pages: dict[str, Page] = {}
+        pages: dict[str, ListPage] = {}
 
-        def note(url: str, page: Page) -> None:
+        def note(url: str, page: ListPage) -> None:
             limit.reschedule(asyncio.get_running_loop().time() + ANSWER_S)
             if page.etag:
                 pages[url] = page
