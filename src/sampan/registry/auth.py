@@ -39,13 +39,14 @@ _SCHEME = re.compile(r"\s*([A-Za-z][A-Za-z0-9_-]*)(?:[\s,]+|$)(?!=)")
 
 
 class Challenge(msgspec.Struct, frozen=True):
-    """One scheme that a registry offers; `scheme` in lower case."""
+    """One scheme that a registry offers; `scheme` in lower case, `host` is the registry."""
 
     scheme: str
     parameters: Mapping[str, str] = field(default_factory=dict)
+    host: str = ""
 
 
-def parse_challenges(values: Iterable[str]) -> tuple[Challenge, ...]:
+def parse_challenges(values: Iterable[str], host: str = "") -> tuple[Challenge, ...]:
     """Parse the challenges of `WWW-Authenticate` headers, leaving out unreadable parts."""
     found: list[Challenge] = []
     for value in values:
@@ -58,13 +59,14 @@ def parse_challenges(values: Iterable[str]) -> tuple[Challenge, ...]:
                 text = plain if quoted is None else re.sub(r"\\(.)", r"\1", quoted)
                 parameters[parameter[1].lower()] = text
                 position = parameter.end()
-            found.append(Challenge(match[1].lower(), parameters))
+            found.append(Challenge(match[1].lower(), parameters, host))
     return tuple(found)
 
 
 def read_challenges(response: aiohttp.ClientResponse) -> tuple[Challenge, ...]:
     values = response.headers.getall("WWW-Authenticate", [])
-    return parse_challenges(values) if response.status == 401 else ()
+    host = response.url.raw_authority
+    return parse_challenges(values, host) if response.status == 401 else ()
 
 
 def repository_scope(name: str, actions: str) -> str:
@@ -86,6 +88,12 @@ def _split_actions(scopes: Iterable[str]) -> set[tuple[str, str]]:
     """Return each resource of the scopes with each of its actions."""
     parts = (scope.rpartition(":") for scope in scopes)
     return {(resource, action) for resource, _, actions in parts for action in actions.split(",")}
+
+
+class _TokenRequest(msgspec.Struct, frozen=True):
+    url: str
+    headers: dict[str, str]
+    body: bytes | None = None
 
 
 class _TokenAnswer(msgspec.Struct, frozen=True):
@@ -161,13 +169,17 @@ class Authorizer:
         query += [("client_id", client_id)]
         if credentials.identity_token:
             try:
-                return await self._post(realm, scopes, credentials.identity_token, query)
+                return await self._exchange(
+                    _make_post(realm, scopes, credentials, query), challenge
+                )
             except ErrorAnswer as error:
                 if error.status not in {404, 405}:  # not every token server speaks OAuth2
                     raise
             name, secret = credentials.username or "<token>", credentials.identity_token
             credentials = Credentials(name, credentials.password or secret)
-        return await self._get(realm, scopes, credentials, query, offline=offline)
+        if offline:
+            query.append(("offline_token", "true"))
+        return await self._exchange(_make_get(realm, scopes, credentials, query), challenge)
 
     async def _ensure_token(
         self,
@@ -197,47 +209,12 @@ class Authorizer:
                 del self._tokens[next(iter(self._tokens))]
             return token
 
-    async def _get(
-        self,
-        realm: str,
-        scopes: Sequence[str],
-        credentials: Credentials,
-        query: list[tuple[str, str]],
-        *,
-        offline: bool,
-    ) -> Token:
-        """Fetch a token from `realm` by GET; `offline` also asks for a refresh token."""
-        query = query + [("scope", scope) for scope in scopes]
-        headers = {}
-        if credentials.username:
-            query.append(("account", credentials.username))
-            headers["Authorization"] = basic(credentials)
-        if offline:
-            query.append(("offline_token", "true"))
-        url = f"{realm}{'&' if '?' in realm else '?'}{urlencode(query)}"
-        return await self._exchange("GET", url, headers, None)
-
-    async def _post(
-        self, realm: str, scopes: Sequence[str], refresh_token: str, query: list[tuple[str, str]]
-    ) -> Token:
-        """Exchange the refresh token for a token at `realm`, by an OAuth2 POST."""
-        form = [
-            ("grant_type", "refresh_token"),
-            ("refresh_token", refresh_token),
-            ("scope", " ".join(scopes)),
-            *query,
-        ]
-        headers = {"Content-Type": "application/x-www-form-urlencoded"}
-        return await self._exchange("POST", realm, headers, urlencode(form).encode())
-
-    async def _exchange(
-        self, method: str, url: str, headers: dict[str, str], body: bytes | None
-    ) -> Token:
+    async def _exchange(self, asked: _TokenRequest, challenge: Challenge) -> Token:
         """Request a token, retrying temporary errors. Raises ErrorAnswer, Unreachable."""
         attempts = self._transport.settings.max_attempts
         for attempt in range(1, attempts + 1):
             try:
-                return await self._exchange_once(method, url, headers, body)
+                return await self._exchange_once(asked, challenge)
             except ErrorAnswer as error:
                 error.is_final = attempt == attempts
                 if not is_temporary(error):
@@ -245,10 +222,11 @@ class Authorizer:
                 await pause(attempt, error)
         raise AssertionError("no attempt was made")
 
-    async def _exchange_once(
-        self, method: str, url: str, headers: dict[str, str], body: bytes | None
-    ) -> Token:
-        async with self._transport.request(method, url, headers=headers, body=body) as response:
+    async def _exchange_once(self, asked: _TokenRequest, challenge: Challenge) -> Token:
+        method = "POST" if asked.body else "GET"
+        async with self._transport.request(
+            method, asked.url, headers=asked.headers, body=asked.body, registry=challenge.host
+        ) as response:
             if response.status >= 400:
                 raise await read_error(response)
             try:
@@ -262,6 +240,27 @@ class Authorizer:
             raise _make_refusal("authorization server did not include a token in the response")
         lifetime_s = max(answer.expires_in or LIFETIME_S, LIFETIME_S) - MARGIN_S
         return Token(value, self._clock() + lifetime_s, answer.refresh_token or "")
+
+
+def _make_get(
+    realm: str, scopes: Sequence[str], credentials: Credentials, query: list[tuple[str, str]]
+) -> _TokenRequest:
+    """Make the request for a token that every token server knows."""
+    query = query + [("scope", scope) for scope in scopes]
+    headers = {}
+    if credentials.username:
+        query.append(("account", credentials.username))
+        headers["Authorization"] = basic(credentials)
+    return _TokenRequest(f"{realm}{'&' if '?' in realm else '?'}{urlencode(query)}", headers)
+
+
+def _make_post(
+    realm: str, scopes: Sequence[str], credentials: Credentials, query: list[tuple[str, str]]
+) -> _TokenRequest:
+    """Make the OAuth2 request that exchanges an identity token for a token."""
+    grant = [("grant_type", "refresh_token"), ("refresh_token", credentials.identity_token)]
+    form = urlencode([*grant, ("scope", " ".join(scopes)), *query]).encode()
+    return _TokenRequest(realm, {"Content-Type": "application/x-www-form-urlencoded"}, form)
 
 
 def basic(credentials: Credentials) -> str:

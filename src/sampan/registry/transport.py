@@ -35,6 +35,9 @@ _KEEP_METHOD = frozenset({307, 308})  # the others only lead a GET or HEAD on
 
 # A body that can be sent again: bytes, or a function that opens the stream anew.
 Body = bytes | Callable[[], AsyncIterator[bytes]] | None
+_Tls = tuple[
+    Mapping[Path, int], ssl.SSLContext | bool
+]  # a context, after its files' times of change
 
 
 class GuardedResolver(AbstractResolver):
@@ -93,6 +96,7 @@ class _Sending(Struct, frozen=True):
     headers: dict[str, str]
     body: Body
     answer_s: float
+    registry: str
 
 
 class Transport:
@@ -103,7 +107,7 @@ class Transport:
         self._session: aiohttp.ClientSession | None = None
         self._connector: aiohttp.TCPConnector | None = None
         self._resolver = GuardedResolver()
-        self._contexts: dict[str, tuple[Mapping[Path, int], ssl.SSLContext | bool]] = {}
+        self._contexts: dict[tuple[str | Path, ...], _Tls] = {}  # by host and files
 
     def reconfigure(self, settings: RegistrySettings) -> None:
         """Use new settings for the next requests."""
@@ -125,7 +129,7 @@ class Transport:
             return False
         if self._connector is not None:
             self._connector.clear_dns_cache()
-        self._contexts.pop(host, None)
+        self._contexts.clear()
         self.settings = replace(settings, insecure=(*settings.insecure, host))
         return True
 
@@ -144,14 +148,17 @@ class Transport:
         headers: Mapping[str, str] | None = None,
         body: Body = None,
         answer_s: float = SILENCE_S,
+        registry: str = "",
     ) -> AsyncIterator[aiohttp.ClientResponse]:
         """Send and yield the answer, its body unread. Raises Unreachable.
 
         `answer_s` is for the answer to begin, once all is sent; what follows may pause less.
+        The certificates of `registry`, or else of the URL's host, also count at other hosts.
         """
         async with AsyncExitStack() as stack:
             own = AS_STORED if method == "HEAD" else {}
-            sending = _Sending(method, {**own, **(headers or {})}, body, answer_s)
+            registry = registry or urlsplit(url).netloc
+            sending = _Sending(method, {**own, **(headers or {})}, body, answer_s, registry)
             yield await self._follow(stack, url, sending)
 
     async def _follow(
@@ -205,7 +212,7 @@ class Transport:
                     headers=sending.headers,
                     data=body() if callable(body) else body,
                     allow_redirects=False,
-                    ssl=self._choose_tls(target, proxy),
+                    ssl=self._choose_tls(target, proxy, sending.registry),
                     proxy=proxy,
                     timeout=aiohttp.ClientTimeout(
                         total=None, sock_connect=CONNECT_S, sock_read=sending.answer_s
@@ -228,14 +235,16 @@ class Transport:
             self._session = open_session(self._connector, headers=agent)
         return self._session
 
-    def _choose_tls(self, url: URL, proxy: str | None) -> ssl.SSLContext | bool:
+    def _choose_tls(self, url: URL, proxy: str | None, registry: str) -> ssl.SSLContext | bool:
         host = url.raw_authority
         if url.scheme != "https":
             return client_context() if proxy and proxy.startswith("https:") else True
         files = _list_certificates(self.settings.certs_dir / host)
-        known = self._contexts.get(host)
+        if registry != host:
+            files |= _list_certificates(self.settings.certs_dir / registry)
+        known = self._contexts.get(key := (host, *files))
         if known is None or known[0] != files:  # what is put there counts without a restart
-            known = self._contexts[host] = files, _context(self.settings, host, list(files))
+            known = self._contexts[key] = files, _context(self.settings, host, list(files))
         return known[1]
 
 

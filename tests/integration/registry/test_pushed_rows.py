@@ -3,7 +3,6 @@
 import sqlite3
 from contextlib import closing
 
-from integration.harness import eventually
 from tarballs import make_tar
 
 
@@ -19,5 +18,5 @@ def test_the_rows_of_pushed_layers_go_with_their_last_image(own_engine, registry
         own_engine.docker("push", f"{registry.host}/{name}")
     assert count_rows() == 2
     own_engine.docker("rmi", f"{registry.host}/removed")
-    own_engine.sampan("trash", "empty", "--force")
-    eventually(lambda: count_rows() == 1)
+    own_engine.docker("image", "prune", "-f")  # collects all garbage, as happens each hour
+    assert count_rows() == 1

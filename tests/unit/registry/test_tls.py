@@ -3,6 +3,7 @@
 import socket
 import ssl
 from datetime import UTC, datetime, timedelta
+from functools import partial
 
 import pytest
 import trustme
@@ -16,7 +17,7 @@ from sampan.registry.failures import Unreachable
 from sampan.registry.keychain import ANONYMOUS
 from sampan.registry.settings import RegistrySettings
 from sampan.registry.transport import GuardedResolver
-from unit.registry.registry_double import always
+from unit.registry.registry_double import always, in_turn
 
 AUTHORITY, NETWORKS = trustme.CA(), ("10.0.0.0/8", "127.0.0.0/8")
 NAME = "reg.example"  # found at 127.0.0.1, but not a name of loopback
@@ -105,6 +106,25 @@ async def test_certs_d_is_honoured_and_read_anew(tmp_path, serve, make_registrie
     (folder / "client.cert").unlink()
     with pytest.raises(InvalidArgument, match=r"^missing client certificate client.cert"):
         await ask()
+
+
+async def test_a_registry_s_authority_counts_for_its_token_server_and_storage_only(
+    tmp_path, start_double, make_registries
+):
+    """As with a company's GitLab, whose registry is on another port than its pages."""
+    tls = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
+    issue().configure_cert(tls)
+    other = await start_double(always(text='{"token": "t"}'), tls)
+    ask = {"WWW-Authenticate": f'Bearer realm="https://{NAME}:{other.port}/token"'}
+    moved = {"Location": f"https://{NAME}:{other.port}/blob"}
+    answers = in_turn({"status": 401, "headers": ask}, {"status": 307, "headers": moved})
+    trust(tmp_path, port := (await start_double(answers, tls)).port)
+    registries = make_registries(RegistrySettings(certs_dir=tmp_path))
+    open_at = partial(registries.repository, credentials=ANONYMOUS, actions=PULL)
+    async with (await open_at(parse_reference(f"{NAME}:{port}/x"))).request("GET", "blobs/x"):
+        assert [path[:5] for _, path, _ in other.requests] == ["/toke", "/blob"]
+    with pytest.raises(Unreachable, match="unknown authority"):
+        await open_at(parse_reference(f"{NAME}:{other.port}/x"))
 
 
 async def test_plain_http_only_where_configured(serve, find):
