@@ -107,7 +107,7 @@ class Transport:
         self._session: aiohttp.ClientSession | None = None
         self._connector: aiohttp.TCPConnector | None = None
         self._resolver = GuardedResolver()
-        self._contexts: dict[tuple[str | Path, ...], _Tls] = {}  # by host and files
+        self._contexts: dict[tuple[str, ...], _Tls] = {}  # by host and files
 
     def reconfigure(self, settings: RegistrySettings) -> None:
         """Use new settings for the next requests."""
@@ -242,7 +242,7 @@ class Transport:
         files = _list_certificates(self.settings.certs_dir / host)
         if registry != host:
             files |= _list_certificates(self.settings.certs_dir / registry)
-        known = self._contexts.get(key := (host, *files))
+        known = self._contexts.get(key := (host, *map(str, files)))
         if known is None or known[0] != files:  # what is put there counts without a restart
             known = self._contexts[key] = files, _context(self.settings, host, list(files))
         return known[1]
