@@ -1,44 +1,61 @@
-"""Dump a database with the command in its container's label."""
+"""Dump a database with the command in its container's label, within a time limit.
 
+A dump's process is noted in the job's folder, so that it can be ended after a kill of the job too.
+"""
+
+import os
 import shlex
+import signal
+import threading
+import time
 from collections.abc import Iterator
-from contextlib import closing
+from contextlib import suppress
+from pathlib import Path
+
+import msgspec
 
 from sampan.client.api import Client
+from sampan.engine.backups.model import read_record, write_record
 from sampan.errors import Unavailable
+from sampan.lib.go.goduration import parse_duration_ns
+from sampan.linux.pidfd import read_start_tick
+from sampan.wire.execs import ExecInspect
 from sampan.wire.stdcopy import Demultiplexer, Stream
 
-# The official images take each password from NAME or from the file NAME_FILE.
-_READ = 'get() { printenv "$1" || { file=$(printenv "$1_FILE") && cat "$file"; }; }; '
+_NOTE = "dump.json"
+_ROUNDS = 20  # of ending a dump's last descendants, before its first process
+
+# `get` prints the first of the variables that is set, or the file that NAME_FILE names. The names
+# are those of the official images and of Bitnami's. No password may become an argument.
+_READ = (
+    'get() { for name; do printenv "$name" | grep . && return; '
+    'file=$(printenv "${name}_FILE") && cat "$file" && return; done; return 1; }; '
+)
 _MYSQL = (
-    "MYSQL_PWD=$(get MYSQL_ROOT_PASSWORD || get MARIADB_ROOT_PASSWORD); export MYSQL_PWD; "
-    'exec "$(command -v mariadb-dump || echo mysqldump)" '
-    "--user=root --all-databases --single-transaction --routines --events"
+    "user=root; if get MARIADB_RANDOM_ROOT_PASSWORD MYSQL_RANDOM_ROOT_PASSWORD >/dev/null; then "
+    'user=$(get MARIADB_USER MYSQL_USER) || { echo "the root password is random, and MYSQL_USER '
+    'is not set" >&2; exit 1; }; MYSQL_PWD=$(get MARIADB_PASSWORD MYSQL_PASSWORD); '
+    "set -- --no-tablespaces; else MYSQL_PWD=$(get MARIADB_ROOT_PASSWORD MYSQL_ROOT_PASSWORD); fi; "
+    'export MYSQL_PWD; exec "$(command -v mariadb-dump || echo mysqldump)" '
+    '--user="$user" --all-databases --single-transaction --routines --events "$@"'
 )
 _POSTGRES = (
-    "PGPASSWORD=$(get POSTGRES_PASSWORD); export PGPASSWORD; "
-    'exec pg_dumpall --username="$(get POSTGRES_USER || echo postgres)"'
+    "user=postgres; PGPASSWORD=$(get POSTGRESQL_POSTGRES_PASSWORD) || { "
+    "user=$(get POSTGRES_USER POSTGRESQL_USERNAME || echo postgres); "
+    "PGPASSWORD=$(get POSTGRES_PASSWORD POSTGRESQL_PASSWORD); }; "
+    'export PGPASSWORD; exec pg_dumpall --username="$user"'
 )
-_MONGODB = (
-    'if user=$(get MONGO_INITDB_ROOT_USERNAME); then set -- --username="$user" '
-    '--password="$(get MONGO_INITDB_ROOT_PASSWORD)" --authenticationDatabase=admin; fi; '
-    'exec mongodump --archive "$@"'
+_MONGODB = (  # with a user and no password, mongodump reads it from its input
+    "if password=$(get MONGO_INITDB_ROOT_PASSWORD MONGODB_ROOT_PASSWORD); then "
+    'set -- --username="$(get MONGO_INITDB_ROOT_USERNAME MONGODB_ROOT_USER || echo root)" '
+    '--authenticationDatabase=admin; fi; exec mongodump --archive "$@" <<END\n$password\nEND'
 )
 _SQLITE = "exec sqlite3 -readonly -bail -cmd '.timeout 60000' {} .dump"
-PRESETS = {
-    "mysql": _MYSQL,
-    "mariadb": _MYSQL,
-    "postgres": _POSTGRES,
-    "postgresql": _POSTGRES,
-    "mongo": _MONGODB,
-    "mongodb": _MONGODB,
-}
+PRESETS = {"mysql": _MYSQL, "mariadb": _MYSQL, "postgres": _POSTGRES, "mongodb": _MONGODB}
 
 
 class DumpFailed(Unavailable):
-    def __init__(self, status: object, said: bytes) -> None:
-        words = " ".join(said.decode(errors="replace").split())
-        super().__init__(f"the dump ended with status {status}: {words}")
+    """The dump's command has failed, or has taken too long."""
 
 
 def render_command(label: str) -> str:
@@ -48,18 +65,65 @@ def render_command(label: str) -> str:
     return _READ + PRESETS[label] if label in PRESETS else label
 
 
-def read_dump(client: Client, container: str, label: str) -> Iterator[bytes]:
+def read_dump(
+    client: Client, container: str, label: str, work: Path, limit: str
+) -> Iterator[bytes]:
     """Run the dump in the container and yield its output. Raises DumpFailed and EngineError."""
     command = ["sh", "-c", render_command(label)]
     wanted = {"Cmd": command, "AttachStdout": True, "AttachStderr": True}
     path = f"/exec/{client.post(f'/containers/{container}/exec', body=wanted)['Id']}"
-    frames, said = Demultiplexer(), b""
-    with closing(client.post_raw(f"{path}/start", body={})) as response:
-        for chunk in response.chunks():
+
+    def inspect() -> ExecInspect:
+        return msgspec.convert(client.get(f"{path}/json"), ExecInspect)
+
+    raw, frames, said = client.hijack(f"{path}/start", body={}), Demultiplexer(), b""
+    limit_s = parse_duration_ns(limit) / 1e9
+    timer, end = threading.Timer(limit_s, raw.stream.abort), time.monotonic() + limit_s
+    timer.start()
+    try:
+        while not (found := inspect()).Pid and found.ExitCode is None and timer.is_alive():
+            time.sleep(0.01)  # the engine answers before the process is there
+        if tick := found.Pid and read_start_tick(found.Pid):
+            write_record(work / _NOTE, [found.Pid, tick])
+        chunk = raw.early or raw.stream.recv(1 << 16)
+        while chunk:
             for stream, payload in frames.feed(chunk):
                 if stream == Stream.STDOUT:
                     yield payload
                 else:
                     said = (said + payload)[-400:]
-    if (status := client.get(f"{path}/json")["ExitCode"]) != 0:
-        raise DumpFailed(status, said)
+            chunk = raw.stream.recv(1 << 16)
+        if time.monotonic() >= end:
+            raise DumpFailed(f"the dump didn't end within {limit} (--max-dump)")
+        if (status := inspect().ExitCode) != 0:
+            words = " ".join(said.decode(errors="replace").split())
+            raise DumpFailed(f"the dump ended with status {status}: {words}")
+    finally:
+        timer.cancel()
+        raw.stream.close()
+        end_dump(work)
+
+
+def end_dump(work: Path) -> None:
+    """End the noted dump if it still runs, children before their parents.
+
+    As its container's first process, PostgreSQL takes a killed orphan for a crash.
+    """
+    pid, tick = read_record(work / _NOTE, list[int]) or (0, 0)
+    for left in range(_ROUNDS, -1, -1):
+        if not pid or read_start_tick(pid) != tick:
+            break
+        for leaf in _list_leaves(pid) if left else [pid]:
+            with suppress(ProcessLookupError):
+                os.kill(leaf, signal.SIGKILL)
+        time.sleep(0.05)
+    (work / _NOTE).unlink(missing_ok=True)
+
+
+def _list_leaves(pid: int) -> list[int]:
+    """Return the process's descendants that have no children; the process itself if it has none."""
+    children = []
+    with suppress(FileNotFoundError, ProcessLookupError):
+        for path in Path(f"/proc/{pid}/task").glob("*/children"):
+            children += path.read_text().split()
+    return [leaf for child in children for leaf in _list_leaves(int(child))] or [pid]

@@ -1,9 +1,8 @@
 """The process of one job: `python -m sampan.backup.job KIND FOLDER SOCKET`.
 
 The daemon starts it in a session of its own and writes the request as one line. The job uses
-the Engine API at SOCKET like any client, and answers in lines of JSON: `text` or a `warning` for
-the user, `data` of a dump, a `listing`, and last the `outcome`. When its input ends, the daemon is
-gone: the job kills its group.
+the Engine API at SOCKET like any client, and answers in lines (output.py), last with the
+`outcome`. When its input ends, the daemon is gone: the job kills its group.
 """
 
 import os
@@ -14,50 +13,39 @@ import threading
 from pathlib import Path
 
 import msgspec
+from msgspec.structs import replace
 
-from sampan.backup import restoring, trial
-from sampan.backup.model import Json
-from sampan.backup.restic import Restic, ResticFailed
-from sampan.backup.saving import BackupWriter, forget_unused, parse_keep
-from sampan.backup.session import BackupSession, select_backups, send
+from sampan.backup import trial
+from sampan.backup.files import FileRestorer
+from sampan.backup.first_release import convert_objects
+from sampan.backup.groups import measure_source
+from sampan.backup.model import BackupIndex
+from sampan.backup.output import StepCounter, send
+from sampan.backup.restic import Restic
+from sampan.backup.restoring import EngineRestorer, select_project
+from sampan.backup.retention import select_backups
+from sampan.backup.saving import BackupWriter
+from sampan.backup.session import BackupSession, explain, locate_data
+from sampan.backup.settings import check_places, merge_settings
 from sampan.client.api import Client
 from sampan.client.transport import EngineAddress
 from sampan.engine.backups import model
 from sampan.engine.backups.model import BackupSettings, JobOutcome, read_record, write_record
-from sampan.errors import InvalidArgument, NotFound, SampanError, SystemFailed
-from sampan.lib.cron import parse_schedule
-from sampan.lib.go.goduration import parse_duration_ns
-
-
-def merge_settings(stored: BackupSettings, given: Json) -> BackupSettings:
-    """Return the stored settings with the given ones in their place. Raises InvalidArgument."""
-    try:
-        merged = msgspec.convert(msgspec.structs.asdict(stored) | given, BackupSettings)
-        parse_duration_ns(merged.max_pause)
-    except ValueError as error:
-        raise InvalidArgument(f"invalid backup settings: {error}") from error
-    if not merged.repository:
-        hint = "name one with `sampan backup --to REPOSITORY`, or with --from to read it"
-        raise InvalidArgument("this engine has no backup repository", hint=hint)
-    if merged.webhook and not merged.webhook.startswith(("http://", "https://")):
-        raise InvalidArgument("the webhook must be an http or https address")
-    if merged.schedule != "off":
-        parse_schedule(merged.schedule, merged.timezone)
-    parse_keep(merged.keep)
-    return merged
+from sampan.engine.backups.sources import EXCLUDED, DataSource, list_sources
+from sampan.errors import InvalidArgument, NotFound, SampanError
 
 
 class BackupJob:
     def __init__(self, folder: Path, client: Client, request: model.BackupRequest) -> None:
         self._folder, self._client, self._request = folder, client, request
-        self._work = folder / "work"
-        self._backup = ""
-        self._saved: list[str] = []
-        self._problems: list[str] = []
+        self._work, self._file = folder / "work", folder / "settings.json"
+        self._outcome = JobOutcome()
+        self._problems: dict[str, str] = {}
 
     def run(self, kind: str) -> JobOutcome:
+        failures, hint = [], ""
         try:
-            if kind in {"list", "dump"}:  # they may run beside another job
+            if kind in model.BESIDE_OTHERS:
                 getattr(self, f"_{kind}")()
             else:
                 trial.clean(self._client, self._work)
@@ -68,24 +56,33 @@ class BackupJob:
                     trial.clean(self._client, self._work)
         except InvalidArgument as error:
             return JobOutcome(error=error.message, hint=error.hint, is_refusal=True)
-        except SampanError as error:
-            return JobOutcome(backup=self._backup, error=error.message, hint=error.hint)
-        except OSError as error:
-            return JobOutcome(backup=self._backup, error=SystemFailed(error).message)
-        text = "; ".join(self._problems)
-        return JobOutcome(backup=self._backup, error=text, is_complete=not text, saved=self._saved)
+        except (SampanError, OSError) as error:
+            failures, hint = [explain(error)], getattr(error, "hint", "")
+        failures += [f"{subject}: {reason}" for subject, reason in self._problems.items()]
+        if self._outcome.unsaved:
+            hint = "to leave data out on purpose, use `sampan backup --exclude PATH_OR_VOLUME`"
+        return replace(self._outcome, error="; ".join(failures), hint=hint)
 
     def _read_settings(self) -> BackupSettings:
-        stored = read_record(self._folder / "settings.json", BackupSettings)
-        return merge_settings(stored, self._request.settings)
+        return merge_settings(read_record(self._file, BackupSettings), self._request.settings)
 
     def _open(self, settings: BackupSettings | None = None) -> BackupSession:
         settings = settings or self._read_settings()
+        if not settings.repository:
+            hint = "name one with `sampan backup --to REPOSITORY`, or with --from to read it"
+            raise InvalidArgument("this engine has no backup repository", hint=hint)
         if not settings.key:
             raise InvalidArgument("the repository's key is missing", hint="give it with --key-file")
-        info = self._client.get("/info")
-        restic = Restic(settings, self._folder / "cache", f"sampan-{info['ID'][:8]}")
-        return BackupSession(self._client, restic, settings, self._work, self._problems)
+        host = f"sampan-{self._client.get('/info')['ID'][:8]}"
+        restic = Restic(settings, self._folder / "cache", host)
+        steps = StepCounter(shows_bytes=self._request.progress)
+        return BackupSession(self._client, restic, settings, self._work, steps, self._problems)
+
+    def _open_backup(self) -> tuple[BackupSession, BackupIndex]:
+        session = self._open()
+        name, index = session.read_index(self._request.backup)
+        self._outcome = JobOutcome(backup=name)
+        return session, index
 
     def _clean(self) -> None:
         """Do nothing: `run` cleans before and after every job."""
@@ -93,55 +90,61 @@ class BackupJob:
     def _save(self) -> None:
         settings, new_key = self._read_settings(), self._folder / "new-key"
         given = self._request.settings
-        if is_new := not settings.key:  # on disk before a repository depends on it
-            settings = msgspec.structs.replace(
-                settings, key=read_record(new_key, str) or secrets.token_urlsafe(32)
-            )
-            write_record(new_key, settings.key)
+        check_places(settings, given, locate_data(self._client))
+        if is_new := bool(settings.repository) and not settings.key:
+            settings = replace(settings, key=read_record(new_key, str) or secrets.token_urlsafe(32))
+            write_record(new_key, settings.key)  # on disk before a repository depends on it
         session = self._open(settings)
         if not given.keys() & {"repository", "key"}:  # even if the repository is out of reach
-            write_record(self._folder / "settings.json", settings)
-        try:
-            snapshots = session.restic.list_snapshots()
-        except ResticFailed as error:
-            if error.is_wrong_key or "repository" not in given:  # a disk may not be mounted
-                raise
-            session.restic.run("init")
-            snapshots = []
+            write_record(self._file, settings)
+        restic = session.restic  # a stored repository isn't created: its disk may not be mounted
+        snapshots = restic.open_or_create() if "repository" in given else restic.list_snapshots()
         if is_new:
-            session.say(
-                f"The key of your backups is\n\n    {settings.key}\n\nIt isn't shown again. "
+            send(
+                text=f"The key of your backups is\n\n    {settings.key}\n\nIt isn't shown again. "
                 "Keep it outside this machine: without it nothing can be restored."
             )
-        write_record(self._folder / "settings.json", settings)
+        write_record(self._file, settings)
         new_key.unlink(missing_ok=True)
-        writer = BackupWriter(session, snapshots)
-        self._backup, self._saved = writer.save(), writer.saved
+        self._outcome = BackupWriter(session, snapshots).save()
+
+    def _plan(self) -> None:
+        settings, engine, rows = self._read_settings(), locate_data(self._client), []
+        check_places(settings, self._request.settings, engine)
+        for one in list_sources(engine, settings):
+            size_bytes = (
+                measure_source(one, is_whole=True).size_bytes if _is_measurable(one) else None
+            )
+            row = {"Name": one.title, "Size": size_bytes, "Users": sorted(one.users)}
+            rows.append(row | {"LeftOut": one.left_out, "Lack": "" if one.left_out else one.lack})
+            rows[-1]["Excluded"] = [] if one.left_out else one.excluded
+        send(listing=rows)
 
     def _restore(self) -> None:
-        session = self._open()
-        self._backup, index = session.read_index(self._request.backup)
-        session.say(f"Restoring from backup {self._backup}")
-        if self._request.target:
-            restoring.restore_volume(session, index, self._request)
-        else:
-            restoring.restore_all(session, index)
+        (session, index), request = self._open_backup(), self._request
+        send(text=f"Restoring from backup {self._outcome.backup}")
+        convert_objects(session, index, containers=not request.target)
+        if request.target:
+            FileRestorer(session, index, request).restore_target()
+            return
+        if request.project:
+            select_project(index, request.project)
+        elif index.settings and not self._file.exists():
+            write_record(self._file, index.settings)  # `--to` goes on with them
+            send(text="To go on with backups, run `sampan backup --to REPOSITORY --key-file FILE`")
+        EngineRestorer(session, index, request).restore()
 
     def _test(self) -> None:
-        session = self._open()
-        self._backup, index = session.read_index(self._request.backup)
+        session, index = self._open_backup()
+        convert_objects(session, index, containers=True)
         trial.try_backup(session, index)
         if not self._problems:
-            session.say(f"Backup {self._backup} passed the test")
-        if "repository" not in self._request.settings:
-            forget_unused(session.restic)
-            session.restic.run("prune")
+            send(text=f"Backup {self._outcome.backup} passed the test")
 
     def _dump(self) -> None:
-        session, name = self._open(), self._request.target
-        self._backup, index = session.read_index(self._request.backup)
+        (session, index), name = self._open_backup(), self._request.target
         if name not in index.dumps:
-            raise NotFound(f"backup {self._backup} has no dump of {name}")
+            raise NotFound(f"backup {self._outcome.backup} has no dump of {name}")
         for chunk in session.restic.read_file(index.dumps[name], f"{name}.dump"):
             send(data=chunk)
 
@@ -149,18 +152,22 @@ class BackupJob:
         state = read_record(self._folder / "state.json", model.BackupState)
         backups = [
             {
-                "ID": one["short_id"],
-                "Created": one["time"],
-                "Engine": one["hostname"],
-                "Volumes": int(one["facts"]["volumes"]),
-                "Containers": int(one["facts"]["containers"]),
-                "Size": int(one["facts"]["size"]),
-                "Problems": int(one["facts"]["problems"]),
-                "Test": state.tests.get(one["short_id"], ""),
+                "ID": one.short_id,
+                "Created": one.time,
+                "Engine": one.hostname,
+                "Volumes": int(one.facts["volumes"]),
+                "Containers": int(one.facts["containers"]),
+                "Size": int(one.facts["size"]),
+                "Problems": int(one.facts["problems"]),
+                "Test": state.tests.get(one.short_id, ""),
             }
             for one in reversed(select_backups(self._open().restic.list_snapshots()))
         ]
         send(listing={"Backups": backups, "Next": state.due_ns // 10**9, "Failure": state.failure})
+
+
+def _is_measurable(source: DataSource) -> bool:
+    return not source.lack and source.left_out in {"", EXCLUDED}
 
 
 def _end_with_daemon() -> None:

@@ -1,47 +1,105 @@
-"""The records of backups.
+"""The index of a backup, and the lookups in it.
 
 A backup is several restic snapshots. The last one holds the `BackupIndex`, which names the others:
-it is the commit point, and snapshots that no index names are removed after the next restore test.
+it is the commit point, and a later backup removes the snapshots that no index names.
 """
 
-from typing import Any
+from msgspec import Raw, Struct
 
-import msgspec
-
-Json = dict[str, Any]  # an object of the Engine API or of restic, passed on as it is
-
-SAVE_LABEL = "org.sampan.backup"  # "false" leaves a volume or container out
-DUMP_LABEL = "org.sampan.backup.dump"
+from sampan.engine.backups.model import BackupSettings
+from sampan.engine.backups.sources import is_within
+from sampan.engine.definitions.model import EngineDefinitions
 
 
-class SavedTree(msgspec.Struct, kw_only=True):
-    """A volume's folder, or a project's file or folder: `stored` is its path in `snapshot`."""
+class SavedTree(Struct, kw_only=True, omit_defaults=True, eq=False):
+    """A volume's folder, a file or folder of the host, or one of `ENGINE_FILES`.
+
+    `stored` is its path in `snapshot`, and `excluded` has the ends of the paths that are left out.
+    `inner` are the mounts and project files inside it. The figures and `sign` are those of a
+    `TreeScan`. `flaw` says why it is not whole, or not of one moment.
+    """
 
     path: str
     stored: str
     volume: str = ""
+    engine_file: str = ""
     snapshot: str = ""
+    users: list[str] = []
+    excluded: list[str] = []
+    inner: list["SavedTree"] = []
+    entries: int = 0
+    size_bytes: int = 0
+    disk_bytes: int = 0
+    sign: int | None = None
+    flaw: str = ""
+
+    @property
+    def title(self) -> str:
+        return f"volume {self.volume}" if self.volume else self.path
+
+    def list_excluded(self, root: object) -> list[str]:
+        """Return the excluded paths for a copy of the tree at `root`."""
+        return [f"{root}{end}" for end in self.excluded]
+
+    def holds(self, path: str) -> bool:
+        return is_within(path, [self.path]) and not is_within(path, self.list_excluded(self.path))
+
+    def narrow(self, part: "SavedTree") -> "SavedTree":
+        """Return a part of this tree as a tree that can be restored alone."""
+        end = part.path.removeprefix(self.path)
+        part.stored, part.snapshot, part.flaw = self.stored + end, self.snapshot, self.flaw
+        return part
 
 
-class SavedGroup(msgspec.Struct, kw_only=True):
-    """Containers that share a project or files, and the trees that are saved as of one moment."""
+class SavedParent(Struct, omit_defaults=True):
+    """A folder or symbolic `link` on the way to a tree."""
+
+    uid: int
+    gid: int
+    mode: int
+    link: str = ""
+    attributes: dict[str, bytes] = {}
+
+
+class SavedGroup(Struct, kw_only=True):
+    """The trees that are saved as of one moment, and the names of their project's containers."""
 
     name: str
-    containers: list[Json] = []
+    members: list[str] = []
     trees: list[SavedTree] = []
+    containers: list[Raw] = []  # version 1
 
 
-class BackupIndex(msgspec.Struct, kw_only=True):
-    """The objects as `inspect` shows them. Snapshots are by image id and by container name."""
+class BackupIndex(Struct, kw_only=True):
+    """Snapshots are by image id and by container name, and `problems` by their subjects.
 
+    `aliases` has the resolved paths of the mounts' sources. Version 1 has no `definitions`, but the
+    objects as `inspect` shows them (first_release.py).
+    """
+
+    version: int = 1
     groups: list[SavedGroup]
-    volumes: list[Json]
-    networks: list[Json]
-    default_runtime: str = ""
+    definitions: EngineDefinitions = EngineDefinitions()
     images: dict[str, str] = {}
     tags: dict[str, list[str]] = {}
+    job_images: dict[str, str] = {}  # ids by name
     dumps: dict[str, str] = {}
+    dump_sizes: dict[str, int] = {}
+    aliases: dict[str, str] = {}
+    parents: dict[str, SavedParent] = {}
+    problems: dict[str, str] = {}
+    settings: BackupSettings | None = None  # without repository, key and credentials
+    volumes: list[Raw] = []  # version 1, as are the next two
+    networks: list[Raw] = []
+    default_runtime: str = ""
 
+    @property
+    def trees(self) -> list[SavedTree]:
+        return [tree for group in self.groups for tree in group.trees]
 
-def get_label(container: Json, name: str) -> str:
-    return str((container["Config"].get("Labels") or {}).get(name, ""))
+    def resolve(self, source: str) -> str:
+        return self.aliases.get(source, source)
+
+    def find_tree(self, source: str) -> SavedTree | None:
+        """Return the tree that holds a mount's source."""
+        return next((tree for tree in self.trees if tree.holds(self.resolve(source))), None)

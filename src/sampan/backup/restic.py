@@ -1,23 +1,30 @@
-"""Run restic, 0.14 or later, on one repository."""
+"""Run restic, 0.14 or later, on one repository. Each call is logged."""
 
-import json
 import os
 import re
+import select
+import shlex
 import subprocess
-from collections.abc import Callable, Iterable, Iterator, Sequence
-from contextlib import contextmanager, suppress
+import threading
+import time
+from collections import Counter, deque
+from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
+from contextlib import closing, suppress
 from functools import cached_property
 from pathlib import Path
 from subprocess import PIPE
-from tempfile import TemporaryFile
-from typing import IO
 
-from sampan.backup.model import Json
+import msgspec
+from msgspec import Struct
+
+from sampan.backup.output import send
 from sampan.engine.backups.model import BackupSettings
 from sampan.errors import Unavailable, Unsupported
+from sampan.lib.log import fields
 from sampan.lib.needs import RESTIC
 
 _INCOMPLETE = 3  # restic's status for a snapshot that lacks unreadable files
+_CONTACT_S = 60  # since 0.18 restic tries a server for 15 minutes
 _LOOK_S = 0.2
 _CHUNK = 1 << 18
 _INHERITED = ("PATH", "HOME", "HTTP_PROXY", "HTTPS_PROXY", "NO_PROXY")
@@ -29,9 +36,51 @@ class ResticFailed(Unavailable):
     """restic has ended with an error. Before 0.17 only its words tell one error from another."""
 
     def __init__(self, verb: str, said: str) -> None:
-        self.is_wrong_key = "wrong password" in said
-        hint = "give the repository's key with --key-file" if self.is_wrong_key else ""
-        super().__init__(f"restic {verb}: {' '.join(said.split())[-600:]}", hint=hint)
+        hint = "give the repository's key with --key-file" if "wrong password" in said else ""
+        words = " ".join(word for word in said.split() if word != "Fatal:")
+        super().__init__(f"restic {verb}: {words[-600:]}", hint=hint)
+
+
+class ResticSnapshot(Struct, dict=True):
+    id: str
+    short_id: str
+    time: str
+    hostname: str = ""
+    tags: list[str] = []
+
+    @cached_property
+    def facts(self) -> dict[str, str]:
+        """The values of the tags that have the form `name=value`."""
+        return dict(tag.partition("=")[::2] for tag in self.tags)
+
+
+class _Cause(Struct):
+    message: str = ""
+    Err: object = 0  # before 0.17, Go's error as it is: an errno if a system call failed
+
+
+class _Line(Struct):
+    """The fields that we read of restic's lines of JSON."""
+
+    message_type: str = ""
+    message: str = ""
+    item: str = ""
+    during: str = ""
+    error: _Cause | int | None = None
+    bytes_done: int = 0
+    snapshot_id: str = ""
+    total_bytes_processed: int = 0
+
+
+class ResticReading(Struct):
+    """A new snapshot. For each path that was given, `entries` counts the files and folders that
+    restic reports as saved, and `errors` has the first that it couldn't read.
+    """
+
+    snapshot: str = ""
+    size_bytes: int = 0
+    entries: Counter[str] = msgspec.field(default_factory=Counter)
+    errors: dict[str, str] = {}
 
 
 class Restic:
@@ -49,41 +98,79 @@ class Restic:
             "RESTIC_REPOSITORY": settings.repository,
             "RESTIC_PASSWORD": settings.key,
             "RESTIC_CACHE_DIR": str(cache),
+            "RESTIC_PROGRESS_FPS": "1",
         }
+        self._said: deque[str] = deque(maxlen=20)  # by the last call
 
-    @contextmanager
-    def _start(
-        self, words: Sequence[str], out: IO[bytes] | int, errors: IO[bytes]
-    ) -> Iterator["subprocess.Popen[bytes]"]:
+    def _stream(
+        self,
+        words: Sequence[str],
+        feed: Iterable[bytes] = (),
+        watch: Watch = lambda: None,
+        on_unread: Callable[[_Line], None] = lambda _: None,
+    ) -> Generator[bytes, None, None]:
+        """Run restic and yield its output. Raises ResticFailed."""
+        self._said, began, (reading, writing) = deque(maxlen=20), time.monotonic(), os.pipe()
         argv, env = [self._program, *words], self._environment
-        with subprocess.Popen(
-            argv, bufsize=0, env=env, stdin=PIPE, stdout=out, stderr=errors
-        ) as process:
-            try:
-                yield process
-            finally:
-                process.kill()  # before its input is closed, which would commit a part
+        run = subprocess.Popen(argv, env=env, stdin=PIPE, stdout=PIPE, stderr=writing)
+        os.close(writing)
+        listener = threading.Thread(target=_listen, args=(reading, self._said, on_unread))
+        listener.daemon = True  # restic's ssh may outlive it
+        listener.start()
+        assert run.stdin is not None
+        assert run.stdout is not None
+        try:
+            with suppress(BrokenPipeError):  # the status says why
+                run.stdin.writelines(feed)  # its buffer completes short writes
+                run.stdin.close()
+            while True:
+                watch()
+                if select.select([run.stdout], [], [], _LOOK_S)[0]:
+                    if not (chunk := os.read(run.stdout.fileno(), _CHUNK)):
+                        break
+                    yield chunk
+            run.wait()
+            listener.join(_CONTACT_S)
+        finally:
+            run.kill()  # before its input is closed, which would commit a part
+            status, taken_s = run.wait(), round(time.monotonic() - began, 1)
+            with suppress(BrokenPipeError), run.stdout:
+                run.stdin.close()
+            command = shlex.join(words)[:300]
+            send(log=fields("backup.restic", command=command, status=status, seconds=taken_s))
+        if status and (words[0], status) != ("backup", _INCOMPLETE):
+            raise ResticFailed(words[0], " ".join(self._said) or f"ended with status {status}")
 
-    def _call(
-        self, words: Sequence[str], feed: Iterable[bytes] = (), watch: Watch | None = None
-    ) -> tuple[bytes, str]:
-        """Return restic's output, and its complaints if a snapshot is incomplete."""
-        with (
-            TemporaryFile() as out,
-            TemporaryFile() as errors,
-            self._start(words, out, errors) as run,
-        ):
-            assert run.stdin is not None
-            with suppress(BrokenPipeError):  # `_wait` says why
-                run.stdin.writelines(feed)
-            run.stdin.close()
-            complaints = _wait(words[0], run, errors, watch)
-            out.seek(0)
-            return out.read(), complaints
-
-    def run(self, *words: str, watch: Watch | None = None) -> bytes:
+    def run(self, *words: str, watch: Watch = lambda: None) -> bytes:
         """Run a command and return its output. Raises ResticFailed."""
-        return self._call(words, watch=watch)[0]
+        return b"".join(self._stream(words, watch=watch))
+
+    def _ask(self, *words: str) -> bytes:
+        """Run a command that may be the first to reach the repository, with a time limit."""
+        end = time.monotonic() + _CONTACT_S
+
+        def watch() -> None:
+            if time.monotonic() > end:
+                last = f": {self._said[-1]}" if self._said else ""
+                raise Unavailable(f"the repository didn't answer within {_CONTACT_S} s{last}")
+
+        return self.run(*words, watch=watch)
+
+    def open_or_create(self) -> list[ResticSnapshot]:
+        """Create the repository unless it exists, and return its snapshots.
+
+        Creating comes first: for a bucket that doesn't exist, restic 0.18 retries a read for long.
+        """
+        try:
+            self._ask("init")
+        except ResticFailed as refusal:
+            try:
+                return self.list_snapshots()
+            except ResticFailed:
+                if "already" in refusal.message:
+                    raise
+                raise refusal from None
+        return []
 
     def unlock(self) -> None:
         """Remove the locks of dead processes, unless the repository is a folder without any."""
@@ -91,67 +178,107 @@ class Restic:
         if not locks.is_absolute() or any(locks.glob("*")):
             self.run("unlock")
 
-    def list_snapshots(self) -> list[Json]:
-        """Return all snapshots, oldest first, with `facts`: the values of `name=value` tags."""
-        found: list[Json] = json.loads(self.run("snapshots", "--json", "--no-lock")) or []
-        for one in found:
-            one["facts"] = dict(tag.partition("=")[::2] for tag in one.get("tags") or [])
-        return found
-
-    def _back_up(
-        self, words: Sequence[str], tags: Sequence[str], feed: Iterable[bytes], watch: Watch | None
-    ) -> tuple[Json, str]:
-        common = ["backup", "--json", "--quiet", "--host", self.host, "--tag", ",".join(tags)]
-        out, complaints = self._call([*common, *words], feed, watch)
-        lines = [json.loads(line) for line in out.splitlines() if b'"snapshot_id"' in line]
-        if not lines:
-            raise ResticFailed("backup", complaints or "no snapshot was made")
-        return lines[-1], complaints
+    def list_snapshots(self) -> list[ResticSnapshot]:
+        """Return all snapshots, oldest first."""
+        listed = self._ask("snapshots", "--json", "--no-lock")
+        return msgspec.json.decode(listed, type=list[ResticSnapshot] | None) or []
 
     def save_paths(
-        self, paths: Sequence[str], part: str, options: Sequence[str], watch: Watch | None = None
-    ) -> tuple[Json, str]:
-        """Make a snapshot; return restic's summary and its complaints about unreadable files."""
-        words = ["--files-from-raw", "-", *options]
-        names = [os.fsencode(path) + b"\0" for path in paths]
-        return self._back_up(words, [f"sampan={part}"], names, watch)
+        self,
+        paths: Sequence[str],
+        excluded: Sequence[str],
+        options: Sequence[str],
+        watch: Watch,
+        show: Callable[[int], None],
+    ) -> ResticReading:
+        """Make a snapshot of paths that don't lie in one another. `show` gets the bytes read."""
+        reading, known, rest = ResticReading(), set(paths), b""
 
-    def save_stream(self, name: str, chunks: Iterable[bytes], tags: Sequence[str]) -> str:
-        """Make a snapshot of one file and return its id; there is none if `chunks` raises."""
-        summary, _ = self._back_up(["--stdin", "--stdin-filename", name], tags, chunks, None)
-        return str(summary["snapshot_id"])[:8]
+        def find_path(item: str) -> str:
+            while item and item not in known:
+                item = item.rpartition("/")[0]
+            return item
+
+        def note_unread(line: _Line) -> None:
+            if line.during != "scan":  # the reading meets these errors again
+                for path in [find_path(line.item)] if find_path(line.item) else paths:
+                    name = line.item.removeprefix(path)[-200:] or "/"
+                    reading.errors.setdefault(path, f"{name} wasn't read: {_explain(line)}")
+
+        words = ["backup", "--json", "--verbose=2", "--host", self.host, *options]
+        words += ["--files-from-raw", "-", *(f"--exclude={_escape(path)}" for path in excluded)]
+        names = [os.fsencode(path) + b"\0" for path in paths]
+        with closing(self._stream(words, names, watch, note_unread)) as chunks:
+            for chunk in chunks:
+                *lines, rest = (rest + chunk).split(b"\n")
+                for line in map(_decode, lines):
+                    if line.message_type == "verbose_status":
+                        reading.entries[find_path(line.item)] += 1
+                    elif line.bytes_done:
+                        show(line.bytes_done)
+                    reading.snapshot = line.snapshot_id[:8] or reading.snapshot
+        if not reading.snapshot:
+            raise ResticFailed("backup", " ".join(self._said) or "no snapshot was made")
+        return reading
+
+    def save_stream(self, name: str, chunks: Iterable[bytes], tags: Sequence[str]) -> ResticReading:
+        """Make a snapshot of one file; there is none if `chunks` raises."""
+        words = ["backup", "--json", "--quiet", "--host", self.host, "--tag", ",".join(tags)]
+        reading = ResticReading()
+
+        def feed() -> Iterator[bytes]:
+            for chunk in chunks:
+                reading.size_bytes += len(chunk)
+                yield chunk
+
+        out = b"".join(self._stream([*words, "--stdin", "--stdin-filename", name], feed()))
+        last = _decode(out.strip().rpartition(b"\n")[2])
+        if not last.snapshot_id or last.total_bytes_processed != reading.size_bytes:
+            raise ResticFailed("backup", f"{name} wasn't stored whole {' '.join(self._said)}")
+        reading.snapshot = last.snapshot_id[:8]
+        return reading
 
     def read_file(self, snapshot: str, name: str) -> Iterator[bytes]:
-        words = ["dump", "--no-lock", snapshot, f"/{name}"]
-        with TemporaryFile() as errors, self._start(words, PIPE, errors) as run:
-            assert run.stdout is not None
-            while chunk := run.stdout.read(_CHUNK):
-                yield chunk
-            _wait("dump", run, errors, None)
+        return self._stream(["dump", "--no-lock", snapshot, f"/{name}"])
 
     def restore(self, snapshot: str, paths: Sequence[str], target: Path, watch: Watch) -> None:
         """Restore the paths, each below `target` with its whole path."""
-        patterns = [re.sub(r"[\\*?[]", r"\\\g<0>", path) for path in paths]
-        words = [f"--include={pattern}" for pattern in patterns]
-        sparse = ["--sparse"] if self._has_sparse else []
-        self.run(
-            "restore", "--no-lock", snapshot, f"--target={target}", *sparse, *words, watch=watch
-        )
+        words = [f"--target={target}", *(f"--include={_escape(path)}" for path in paths)]
+        sparse = ["--sparse"] if self.keeps_holes else []
+        self.run("restore", "--no-lock", "--quiet", snapshot, *sparse, *words, watch=watch)
 
     @cached_property
-    def _has_sparse(self) -> bool:
+    def keeps_holes(self) -> bool:
         return b"--sparse" in self.run("restore", "--help")
 
 
-def _wait(verb: str, run: "subprocess.Popen[bytes]", errors: IO[bytes], watch: Watch | None) -> str:
-    """Wait for restic's end; return its complaints about an incomplete snapshot."""
-    while run.poll() is None:
-        if watch:
-            watch()
-        with suppress(subprocess.TimeoutExpired):
-            run.wait(_LOOK_S)
-    errors.seek(0)
-    said, status = errors.read().decode(errors="replace"), run.returncode
-    if status and (verb, status) != ("backup", _INCOMPLETE):
-        raise ResticFailed(verb, said or f"ended with status {status}")
-    return said if status else ""
+def _listen(descriptor: int, said: deque[str], on_unread: Callable[[_Line], None]) -> None:
+    """Gather restic's errors in words, and pass on to the user why it is waiting."""
+    with os.fdopen(descriptor, "rb") as errors:
+        for raw in errors:
+            line = _decode(raw)
+            if line.message_type == "error":
+                on_unread(line)
+            elif text := (line.message or raw.decode(errors="replace")).strip():
+                said.append(text)
+                if "retrying" in text or text.startswith("subprocess "):
+                    send(warning=f"restic: {text}")
+
+
+def _decode(line: bytes) -> _Line:
+    try:
+        return msgspec.json.decode(line, type=_Line)
+    except (msgspec.DecodeError, UnicodeError):  # plain text
+        return _Line()
+
+
+def _explain(line: _Line) -> str:
+    cause = line.error if isinstance(line.error, _Cause) else _Cause(Err=line.error or 0)
+    if isinstance(cause.Err, int) and cause.Err:
+        return os.strerror(cause.Err).lower()
+    return cause.message.rpartition(": ")[2] or "restic names no cause"
+
+
+def _escape(path: str) -> str:
+    """Return the pattern that matches just this path."""
+    return re.sub(r"[\\*?[]", r"\\\g<0>", path)

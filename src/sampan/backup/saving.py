@@ -1,293 +1,282 @@
-"""Make a backup: dumps, images, files, the index; then remove what the retention rules let go.
+"""Make a backup: dumps, files, images, the index; then remove what the retention rules let go.
 
-All files are first read while the containers run. A group whose containers wrote meanwhile is read
-again with these paused, which takes only the changed files. Where the file system has reflinks,
-such a group is cloned instead, and runs again while restic reads the clone.
+All files are first read while the containers run. A group's trees that changed meanwhile are read
+again with their writers paused, which takes only the changed files. Where the file system has
+reflinks, the trees are cloned instead, and the group runs again while restic reads the clones. The
+definitions of a group's containers are taken in the same pause, so an update can't come between.
 
 Each call of restic takes half a second and more, to derive the key: none is made in vain.
 """
 
 import hashlib
 import os
-import time
-from collections.abc import Iterator, Sequence
-from contextlib import closing, contextmanager, suppress
-from operator import attrgetter
+from collections.abc import Iterator
+from contextlib import contextmanager
+from functools import partial
 from pathlib import Path
 
 import msgspec
+from msgspec.structs import replace
 
-from sampan.backup.dumps import DumpFailed, read_dump
-from sampan.backup.groups import find_tree, inspect_containers, is_writer, plan_index
-from sampan.backup.model import DUMP_LABEL, BackupIndex, Json, SavedGroup, SavedTree, get_label
-from sampan.backup.restic import Restic, Watch
-from sampan.backup.session import INDEX, BackupSession, select_backups, send
-from sampan.client.errors import EngineError
-from sampan.errors import InvalidArgument, Unavailable
-from sampan.lib.go.goduration import parse_duration_ns
+from sampan.backup import retention
+from sampan.backup.dumps import read_dump
+from sampan.backup.groups import plan_index
+from sampan.backup.model import SavedGroup, SavedTree
+from sampan.backup.output import send
+from sampan.backup.pausing import pause_writers
+from sampan.backup.restic import ResticSnapshot, Watch
+from sampan.backup.scanning import rescan
+from sampan.backup.session import INDEX, BackupSession, explain, locate_data
+from sampan.engine.backups.model import JobOutcome
+from sampan.engine.backups.sources import list_sources
+from sampan.errors import SampanError
+from sampan.lib.labels import BACKUP, BACKUP_DUMP, read_labels
 from sampan.lib.units import human_size
+from sampan.linux.mounts import list_mounts_below
 from sampan.store.trees.tree_copy import TreeCopy
-from sampan.takeover.bodies import name_container
-from sampan.takeover.images import save_image
-from sampan.takeover.inventory import ImageItem
-from sampan.volumes.folders import can_clone, sign_tree
-
-_UNUSED_PARTS = 50  # that may gather between two restore tests
-_CHANGE = attrgetter("st_ino", "st_ctime_ns", "st_size")
-_PERIODS = ("last", "hourly", "daily", "weekly", "monthly", "yearly")
-
-
-def parse_keep(text: str) -> list[str]:
-    """Turn `daily=7,weekly=4` into restic's options. Raises InvalidArgument."""
-    rules = [rule.strip().partition("=")[::2] for rule in text.split(",")]
-    if not all(name in _PERIODS and count.isdecimal() and int(count) for name, count in rules):
-        hint = f"give counts for {', '.join(_PERIODS)}, such as daily=7,weekly=4"
-        raise InvalidArgument(f'invalid retention rule "{text}"', hint=hint)
-    return [f"--keep-{name}={count}" for name, count in rules]
+from sampan.volumes.folders import can_clone, remove_folder
 
 
 class BackupWriter:
     """One backup; `snapshots` are those that the repository has before it."""
 
-    def __init__(self, session: BackupSession, snapshots: list[Json]) -> None:
-        self._session, self._client, self._restic = session, session.client, session.restic
-        self._own = _select_own(self._restic, snapshots)
-        committed = _list_parts(select_backups(self._own))
-        self._earlier = [one for one in self._own if one["short_id"] in committed]
-        self._size_bytes = 0
-        self.saved: list[str] = []
+    def __init__(self, session: BackupSession, snapshots: list[ResticSnapshot]) -> None:
+        self._session, self._restic, self._steps = session, session.restic, session.steps
+        self._own = self._select_own(snapshots)
+        committed = retention.list_parts(retention.select_backups(self._own))
+        self._earlier = [one for one in self._own if one.short_id in committed]
+        self._definitions, engine = session.export(), locate_data(session.client)
+        self._containers = {
+            one.Name: one
+            for one in self._definitions.Containers
+            if read_labels(one.Request.Labels).get(BACKUP) != "false"
+        }
+        self._sources = list_sources(engine, session.settings)
+        self._index = plan_index(engine, self._sources)
+        mounts = (mount for user in engine.users for mount in user.mounts if mount.RW)
+        self._written = {tree.path for one in mounts if (tree := self._index.find_tree(one.Source))}
+        self._paused: set[str] = set()  # the groups whose definitions are of their files' moment
+        self._parts: set[str] = set()  # the snapshots of files
 
-    def save(self) -> str:
-        """Make the backup and return its id."""
+    def _select_own(self, snapshots: list[ResticSnapshot]) -> list[ResticSnapshot]:
+        host = self._restic.host
+        return [one for one in snapshots if one.hostname == host and "sampan" in one.facts]
+
+    def save(self) -> JobOutcome:
+        """Make the backup, and return its outcome without the errors."""
+        session, index = self._session, self._index
+        labels = {name: read_labels(one.Request.Labels) for name, one in self._containers.items()}
+        dumps = {name: one[BACKUP_DUMP] for name, one in labels.items() if one.get(BACKUP_DUMP)}
+        dumps = {name: label for name, label in dumps.items() if self._containers[name].Running}
+        known = {one.facts.get("image", ""): one.short_id for one in self._earlier}
+        self._steps.total = len(dumps) + 1 + len(self._list_images().keys() - known.keys())
         self._restic.unlock()
-        containers = inspect_containers(self._client)
-        index = plan_index(self._client, containers)
-        saved = [one for group in index.groups for one in group.containers]
-        for container in saved:
-            self._save_dump(index, container)
-            self._save_image(index, container)
-        trees = [tree for group in index.groups for tree in group.trees]
-        parts = {self._save_files(index.groups, containers)} if trees else set()
-        left = [tree for group in index.groups for tree in group.trees]
-        removed = {tree.volume for tree in trees} - {tree.volume for tree in left}
-        index.volumes = [one for one in index.volumes if one["Name"] not in removed]
-        self.saved = [one.volume or os.path.realpath(one.path) for one in left]
-        self._warn_of_unsaved(saved, left)
-        parts |= {*index.images.values(), *index.dumps.values(), *(one.snapshot for one in left)}
-        facts = {
-            "sampan": "index",
-            "parts": "+".join(sorted(parts)),
-            "volumes": len(index.volumes),
-            "containers": len(saved),
-            "size": self._size_bytes,
-            "problems": len(self._session.problems),
-        }
-        tags = [f"{name}={value}" for name, value in facts.items()]
-        name = self._restic.save_stream(INDEX, [msgspec.json.encode(index)], tags)
-        self._session.say(
-            f"Backup {name}: {len(index.volumes)} volumes, {len(saved)} containers, "
-            f"{human_size(self._size_bytes)} of files"
-        )
-        self._forget()
-        return name
+        for name, label in dumps.items():
+            with session.attempt(f"the dump of {name}"):
+                self._save_dump(name, label)
+        self._save_files()
+        for image, name in self._list_images().items():
+            with session.attempt(f"image {name}"):
+                index.images[image] = known.get(image) or self._save_image(image, name)
+                index.tags[image] = found.RepoTags if (found := session.find_image(image)) else []
+        outcome = self._check()
+        outcome = replace(outcome, backup=self._commit(), is_complete=not session.problems)
+        with session.attempt("removing old backups"):
+            self._forget()
+        return outcome
 
-    def _warn_of_unsaved(self, containers: list[Json], trees: list[SavedTree]) -> None:
-        for container in containers:
-            for mount in container["Mounts"]:
-                has_data = mount.get("RW") and mount["Type"] in {"bind", "volume"}
-                tree = find_tree(mount, trees)
-                real = Path(os.path.realpath(mount.get("Source", "")))  # a link may lead out
-                if has_data and not (tree and real.is_relative_to(os.path.realpath(tree.path))):
-                    what = mount.get("Name") or mount["Source"]
-                    send(warning=f"Not saved: {what}, mounted by {name_container(container)}")
-
-    def _save_dump(self, index: BackupIndex, container: Json) -> None:
-        label, name = get_label(container, DUMP_LABEL), name_container(container)
-        if label and container["State"]["Status"] == "running":
-            self._session.say(f"Dumping {name}")
-            try:
-                dump = read_dump(self._client, container["Id"], label)
-                index.dumps[name] = self._restic.save_stream(f"{name}.dump", dump, ["sampan=dump"])
-            except (DumpFailed, EngineError) as error:
-                self._session.problems.append(f"container {name}: {error.message}")
-
-    def _save_image(self, index: BackupIndex, container: Json) -> None:
-        """Save the container's image, unless an earlier backup has it."""
-        image = container["Image"]
-        if image in index.images:
+    def _save_dump(self, name: str, label: str) -> None:
+        self._steps.begin(f"Dumping {name}")
+        session = self._session
+        session.client.post("/backups/updated", [("container", name)])
+        if (status := session.read_state(name).Status) != "running":
+            send(warning=f"Warning: {name} is {status}, so only its files are saved")
             return
-        known = [one["short_id"] for one in self._earlier if one["facts"].get("image") == image]
-        try:
-            index.tags[image] = self._client.get(f"/images/{image}/json").get("RepoTags") or []
-            if not known:
-                self._session.say(f"Saving image {container['Config']['Image']}")
-                archive = save_image(self._client, ImageItem(image, [], 0), lambda _: None)
-                tags = ["sampan=image", f"image={image}"]
-                known = [self._restic.save_stream("image.tar", archive, tags)]
-            index.images[image] = known[-1]
-        except EngineError as error:
-            self._session.problems.append(f"image of {name_container(container)}: {error.detail}")
+        dump = read_dump(session.client, name, label, session.work, session.settings.max_dump)
+        saved = self._restic.save_stream(f"{name}.dump", self._steps.count(dump), ["sampan=dump"])
+        self._index.dumps[name], self._index.dump_sizes[name] = saved.snapshot, saved.size_bytes
+        if not saved.size_bytes:
+            session.problems[f"the dump of {name}"] = "it is empty"
 
-    def _save_files(self, groups: list[SavedGroup], before: list[Json]) -> str:
-        """Save all trees and note their snapshots; return the snapshot of the first reading."""
-        groups = [group for group in groups if group.trees]
-        cloned = [group for group in groups if self._clone(group, before)]
-        self._session.say("Saving files")
-        parents = [one["id"] for one in self._earlier if one["facts"]["sampan"] == "files"]
-        options = [f"--parent={one}" for one in parents[-1:]]
+    def _list_images(self) -> dict[str, str]:
+        """Return the names of the images that containers and jobs need, by id."""
+        named = [job.request.Image for job in self._definitions.Jobs if job.request.Image]
+        found = {name: one.Id for name in named if (one := self._session.find_image(name))}
+        self._index.job_images, images = found, {image: name for name, image in found.items()}
+        for container in self._containers.values():
+            images |= {one.ImageId: one.Source for one in container.Mounts if one.ImageId}
+            images[container.ImageId] = container.Request.Image
+        return images
+
+    def _save_image(self, image: str, name: str) -> str:
+        self._steps.begin(f"Saving image {name}")
+        size_bytes = found.Size if (found := self._session.find_image(image)) else 0
+        archive = self._session.client.call("GET", "/images/get", query=[("names", image)])
+        chunks, tags = self._steps.count(archive.chunks(), size_bytes), [f"image={image}"]
+        return self._restic.save_stream("image.tar", chunks, ["sampan=image", *tags]).snapshot
+
+    def _save_files(self) -> None:
+        """Save all trees, and note their snapshots, sizes and flaws."""
+        index = self._index
+        size = human_size(sum(tree.size_bytes for tree in index.trees))
+        self._steps.begin(f"Saving {size} of files")
+        cloned = [tree for group in index.groups for tree in self._clone(group)]
+        parents = [one.id for one in self._earlier if one.facts["sampan"] == "files"]
+        options = ["--tag=sampan=files", *(f"--parent={one}" for one in parents[-1:])]
         options += ["--ignore-inode"] if cloned else []  # clones have new ones each time
-        trees = [tree for group in groups for tree in group.trees]
-        signs = {
-            one.name: _sign(one)
-            for one in groups
-            if one not in cloned and _has_writers(one, before)
-        }
-        summary, complaints = self._read(trees, "files", options)
-        first, self._size_bytes = summary["snapshot_id"][:8], summary["total_bytes_processed"]
-        for group in groups:
-            unread = complaints
-            _drop_removed(group)
-            if group not in cloned and self._was_written(group, before):
-                with self._pause(group) as watch:
-                    now = _sign(group)
-                    if None in now or now != signs.get(group.name):
-                        options = [f"--parent={first}"]
-                        summary, unread = self._read(group.trees, "moment", options, watch)
-                        for tree in group.trees:
-                            tree.snapshot = summary["snapshot_id"][:8]
-                _drop_removed(group)
-            for tree in group.trees:
-                tree.snapshot = tree.snapshot or first
-                if lines := [line for line in unread.splitlines() if tree.stored in line]:
-                    self._session.problems.append(f"{group.name}: not all was read: {lines[0]}")
-        return str(first)
+        doubted = self._read(index.trees, options)
+        options = ["--tag=sampan=moment", *(f"--parent={one}" for one in self._parts)]
+        for group in index.groups:
+            written = [one for one in group.trees if one.path in self._written]
+            written = [one for one in written if one not in cloned]
+            others = [one for one in group.trees if one not in written]
+            if trees := written + [one for one in others if rescan(one) or one in doubted]:
+                try:
+                    with self._pause(group) as watch:
+                        self._read_again(trees, doubted + others, options, watch)
+                except (SampanError, OSError) as error:
+                    for tree in trees:
+                        tree.flaw = explain(error)
+            group.trees = [tree for tree in group.trees if tree.entries]
+
+    def _read_again(
+        self, trees: list[SavedTree], due: list[SavedTree], options: list[str], watch: Watch
+    ) -> None:
+        """Read the trees that have changed or are `due`, while nobody writes to them."""
+        changed = [tree for tree in trees if rescan(tree, watch) or tree in due]
+        for tree in self._read(changed, options, watch):
+            saved = tree.entries
+            if not rescan(tree, watch):  # else a process of the host writes to it
+                tree.flaw = f"restic has saved {saved} of its {tree.entries} files and folders"
+            tree.entries = saved
 
     def _read(
-        self, trees: list[SavedTree], part: str, options: list[str], watch: Watch | None = None
-    ) -> tuple[Json, str]:
-        repository = self._session.settings.repository
-        if repository.startswith("/"):  # it may be in a project's folder
-            options = [*options, f"--exclude={os.path.realpath(repository)}"]
-        return self._restic.save_paths([tree.stored for tree in trees], part, options, watch)
+        self, trees: list[SavedTree], options: list[str], watch: Watch = lambda: None
+    ) -> list[SavedTree]:
+        """Make a snapshot of the trees, and return those of which restic counts other entries than
+        the last scan did, although it tells no error.
+        """
+        trees = [tree for tree in trees if tree.entries and os.path.lexists(tree.stored)]
+        if not trees:
+            return []
+        excluded = [path for tree in trees for path in tree.list_excluded(tree.stored)]
+        show = partial(self._steps.show, total_bytes=sum(tree.size_bytes for tree in trees))
+        paths, doubted = [tree.stored for tree in trees], []
+        reading = self._restic.save_paths(paths, excluded, options, watch, show)
+        self._parts.add(reading.snapshot)
+        for tree in trees:
+            tree.snapshot, tree.flaw = reading.snapshot, reading.errors.get(tree.stored, "")
+            if reading.entries[tree.stored] != tree.entries and not tree.flaw:
+                doubted.append(tree)
+                tree.entries = reading.entries[tree.stored]
+        return doubted
 
-    def _was_written(self, group: SavedGroup, before: list[Json]) -> bool:
-        """Return whether a container that may write to the group's trees has run since `before`."""
-        idle = {
-            one["Id"]: one["State"]["StartedAt"] for one in before if not one["State"]["Running"]
-        }
-        return any(
-            idle.get(one["Id"]) != one["State"]["StartedAt"]
-            for one in (*before, *self._list_writers(group))
-            if is_writer(one, group.trees)
+    def _clone(self, group: SavedGroup) -> list[SavedTree]:
+        """Replace all trees that are written to by clones, if that is possible; return them."""
+        work, written = (
+            self._session.work,
+            [one for one in group.trees if one.path in self._written],
         )
-
-    def _list_writers(self, group: SavedGroup) -> list[Json]:
-        listed = self._client.get("/containers/json", [("all", "1")])
-        paths = [f"/containers/{one['Id']}/json" for one in listed if is_writer(one, group.trees)]
-        return [found for path in paths if (found := self._client.find(path))]
-
-    def _clone(self, group: SavedGroup, containers: list[Json]) -> bool:
-        """Replace the trees that are written to by clones; return whether that was possible."""
-        written = [one for one in group.trees if any(is_writer(each, [one]) for each in containers)]
-        if not written or not all(can_clone(one.stored, self._session.work) for one in written):
-            return False
-        with self._pause(group) as watch:
-            for tree in (one for one in written if os.path.lexists(one.stored)):
-                clone = self._session.work / hashlib.sha256(tree.path.encode()).hexdigest()[:16]
-                clone.mkdir()
-                TreeCopy(Path(tree.stored), clone, lambda _: watch()).run()
-                tree.stored = os.path.realpath(clone)
-        return True
+        if not written or not all(_can_clone(tree, work) for tree in written):
+            return []
+        clones = [work / _hash(tree.path) for tree in written]
+        try:
+            with self._pause(group) as watch:
+                for tree, clone in zip(written, clones, strict=True):
+                    clone.mkdir()
+                    TreeCopy(Path(tree.path), clone, lambda _: watch()).run()
+        except (SampanError, OSError) as error:
+            send(warning=f"Warning: {group.name} is read without a clone: {explain(error)}")
+            for clone in clones:
+                remove_folder(clone)
+            return []
+        for tree, clone in zip(written, clones, strict=True):
+            tree.stored = os.path.realpath(clone)
+            rescan(tree)
+        return written
 
     @contextmanager
     def _pause(self, group: SavedGroup) -> Iterator[Watch]:
-        """Keep the group's writers paused, and yield a function that raises when the time is up.
-
-        The daemon holds the pause for as long as the request is open, so it ends with this process.
-        """
-        limit, began = self._session.settings.max_pause, time.monotonic()
-        running = [one for one in self._list_writers(group) if one["State"]["Running"]]
-
-        def watch() -> None:
-            if time.monotonic() - began > parse_duration_ns(limit) / 1e9:
-                hint = "allow more with --max-pause"
-                raise Unavailable(f"{group.name} wasn't saved within {limit}", hint=hint)
-
-        query = [("id", one["Id"]) for one in running]
-        with closing(self._client.call("POST", "/backups/pause", query=query)):
-            paused = [one["Id"] for one in self._list_writers(group) if one["State"]["Paused"]]
-            touch_mapped_files(running, group.trees)
+        """Pause the group's writers; in its first pause, take its containers' definitions anew."""
+        names = [name for name in group.members if name in self._containers]
+        with pause_writers(self._session, self._index, group) as watch:
+            is_due = names and group.name not in self._paused
+            found = self._session.export(names).Containers if is_due else None
             yield watch
-            touch_mapped_files(running, group.trees)
-            now = {one["Id"]: one["State"]["Status"] for one in self._list_writers(group)}
-            if "running" in now.values() or any(now.get(one) != "paused" for one in paused):
-                self._session.problems.append(f"{group.name} didn't stay paused while it was saved")
-        self._client.post("/backups/pause")  # waits for the end of the pause before it
-        if running:
-            self._session.say(f"Paused {group.name} for {time.monotonic() - began:.1f} s")
+        self._paused.add(group.name)
+        if found is not None:
+            others = {name: one for name, one in self._containers.items() if name not in names}
+            self._containers = others | {one.Name: one for one in found}
+
+    def _check(self) -> JobOutcome:
+        """Compare the saved trees with the engine's data, and note what is lacking as problems."""
+        index, problems = self._index, self._session.problems
+        problems |= {tree.title: tree.flaw for tree in index.trees if tree.flaw}
+        planned = {one.name: one.lack for one in self._sources if not one.left_out}
+        mounted = {mount.Source for one in self._containers.values() for mount in one.Mounts}
+        engine, saved, unsaved = locate_data(self._session.client), [], {}
+        for source in list_sources(engine, self._session.settings):
+            tree = index.find_tree(source.path)
+            if source.left_out or not (source.name in planned or source.names & mounted):
+                continue
+            if source.lack or not tree:
+                why = source.lack or planned.get(source.name) or "it appeared during the backup"
+                unsaved[source.name] = problems[source.title] = why
+            elif tree.flaw:
+                unsaved[source.name] = tree.flaw
+            else:
+                saved.append(source.name)
+        present = {one.Name for one in engine.volumes} | {tree.volume for tree in index.trees}
+        index.definitions = replace(
+            self._definitions,
+            Volumes=[one for one in self._definitions.Volumes if one.Name in present],
+            Containers=list(self._containers.values()),
+        )
+        return JobOutcome(saved=saved, unsaved=unsaved)
+
+    def _commit(self) -> str:
+        """Save the index, and return the backup's id."""
+        index, problems = self._index, self._session.problems
+        index.problems = problems
+        index.settings = replace(self._session.settings, repository="", key="", environment={})
+        serials = (int(one.facts.get("serial", 0)) for one in self._own)
+        facts = {
+            "sampan": "index",
+            "serial": max(serials, default=0) + 1,
+            "parts": "+".join({*self._parts, *index.images.values(), *index.dumps.values()}),
+            "volumes": sum(bool(tree.volume) for tree in index.trees),
+            "containers": len(self._containers),
+            "size": (size_bytes := sum(tree.size_bytes for tree in index.trees)),
+            "problems": len(problems),
+            "lacks": "+".join(_hash(subject)[:8] for subject in problems),
+        }
+        tags = [f"{name}={value}" for name, value in facts.items()]
+        name = self._restic.save_stream(INDEX, [msgspec.json.encode(index)], tags).snapshot
+        send(
+            text=f"Backup {name}{' (incomplete)' if problems else ''}: {facts['volumes']} volumes, "
+            f"{facts['containers']} containers, {human_size(size_bytes)} of files"
+        )
+        return name
 
     def _forget(self) -> None:
-        """Forget this engine's expired backups and, if there are many, the unused snapshots."""
-        if self._session.problems:  # an incomplete backup replaces none
+        """Remove this engine's expired backups and unused snapshots, and free their space."""
+        keep = self._session.settings.keep
+        has_room = len(retention.select_backups(self._own)) < retention.parse_keep(keep).get(
+            "last", 0
+        )
+        if has_room and not retention.list_expired(self._own, keep):
             return
-        rules = parse_keep(self._session.settings.keep)
-        last = [int(one.partition("=")[2]) for one in rules if one.startswith("--keep-last=")]
-        if len(select_backups(self._own)) >= (last or [1])[-1]:
-            which = ["--host", self._restic.host, "--tag", "sampan=index", "--group-by", "host"]
-            self._restic.run("forget", *which, *rules)
-        if len(_list_unused(self._own)) >= _UNUSED_PARTS:
-            forget_unused(self._restic)
+        own = self._select_own(self._restic.list_snapshots())
+        if expired := retention.list_expired(own, keep):
+            self._steps.begin("Removing old backups")
+            self._restic.unlock()
+            self._restic.run("forget", "--prune", *(one.id for one in expired))
 
 
-def forget_unused(restic: Restic) -> None:
-    """Forget this engine's snapshots that no backup needs."""
-    if unused := _list_unused(_select_own(restic, restic.list_snapshots())):
-        restic.run("forget", *unused)
+def _can_clone(tree: SavedTree, work: Path) -> bool:
+    is_plain = not tree.excluded and not set(list_mounts_below(Path(tree.path))) - {tree.path}
+    return is_plain and can_clone(tree.path, work)
 
 
-def _select_own(restic: Restic, snapshots: list[Json]) -> list[Json]:
-    return [one for one in snapshots if one["hostname"] == restic.host and "sampan" in one["facts"]]
-
-
-def _list_unused(own: list[Json]) -> list[str]:
-    used = _list_parts(select_backups(own))
-    parts = [one for one in own if one["facts"]["sampan"] != "index"]
-    return [one["id"] for one in parts if one["short_id"] not in used]
-
-
-def _has_writers(group: SavedGroup, containers: list[Json]) -> bool:
-    return any(one["State"]["Running"] and is_writer(one, group.trees) for one in containers)
-
-
-def _sign(group: SavedGroup) -> list[int | None]:
-    return [sign_tree(tree.stored, _CHANGE) for tree in group.trees]
-
-
-def _drop_removed(group: SavedGroup) -> None:
-    """Leave out the trees that were removed during the backup: restic skips them."""
-    group.trees = [tree for tree in group.trees if os.path.lexists(tree.stored)]
-
-
-def _list_parts(backups: list[Json]) -> set[str]:
-    return {part for one in backups for part in one["facts"]["parts"].split("+")}
-
-
-def touch_mapped_files(containers: Sequence[Json], trees: Sequence[SavedTree]) -> None:
-    """Set the time of the files that the containers write through memory maps.
-
-    The kernel does so only for a page's first change, so restic would take them for unchanged.
-    """
-    paths = filter(Path.exists, (Path(tree.path) for tree in trees))
-    spaces, devices = set(), {path.stat().st_dev for path in paths}
-    for container in containers:
-        with suppress(OSError):  # it has ended
-            spaces.add(Path(f"/proc/{container['State']['Pid']}/ns/mnt").readlink())
-    for process in Path("/proc").glob("[0-9]*"):
-        with suppress(OSError):
-            if (process / "ns/mnt").readlink() not in spaces:
-                continue
-            for line in (process / "maps").read_text(errors="replace").splitlines():
-                span, access = line.split()[:2]
-                file = process / "map_files" / "-".join(one.lstrip("0") for one in span.split("-"))
-                if access[1::2] == "ws" and file.stat().st_dev in devices:
-                    os.utime(file)
+def _hash(text: str) -> str:
+    return hashlib.sha256(text.encode()).hexdigest()[:16]

@@ -1,57 +1,118 @@
 """The things that every job works with: the engine, the repository, and the way to the user."""
 
-import sys
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 import msgspec
 from msgspec import Struct
 
-from sampan.backup.model import BackupIndex, Json
+from sampan.backup.model import BackupIndex
+from sampan.backup.output import StepCounter, send
 from sampan.backup.restic import Restic
-from sampan.client.api import Client
+from sampan.backup.retention import select_backups
+from sampan.client.api import JSON_TYPE, Client
+from sampan.client.errors import EngineError
+from sampan.client.exchange import quote
 from sampan.engine.backups.model import BackupSettings
-from sampan.errors import NotFound
+from sampan.engine.backups.sources import EngineData
+from sampan.engine.definitions.model import EngineDefinitions
+from sampan.errors import Internal, NotFound, SampanError, SystemFailed
+from sampan.oci.image_config import ImageRunConfig
+from sampan.wire import codec
+from sampan.wire.container_views import StateView
 
 INDEX = "index.json"
 
 
+class FoundImage(codec.Wire, frozen=True, kw_only=True):
+    Id: str
+    Size: int = 0
+    RepoTags: list[str] = []  # noqa: RUF012 - msgspec copies it
+    Config: ImageRunConfig = ImageRunConfig()
+
+
+def explain(error: SampanError | OSError) -> str:
+    if isinstance(error, OSError):
+        return SystemFailed(error).message
+    return error.detail if isinstance(error, EngineError) else error.message
+
+
+def locate_data(client: Client) -> EngineData:
+    return codec.convert(client.get("/backups/data"), EngineData)
+
+
 class BackupSession(Struct, frozen=True):
-    """`problems` gathers the failures that don't stop the job, but make it fail in the end."""
+    """`problems` gathers by subject the failures that don't stop the job, but make it fail."""
 
     client: Client
     restic: Restic
     settings: BackupSettings
     work: Path
-    problems: list[str]
+    steps: StepCounter
+    problems: dict[str, str]
 
-    def say(self, text: str) -> None:
-        send(text=text)
+    @contextmanager
+    def attempt(self, *subjects: str) -> Iterator[None]:
+        """End only the block if it fails, and note the failure as each subject's problem."""
+        try:
+            yield
+        except (SampanError, OSError) as error:
+            self.problems.update(dict.fromkeys(subjects, explain(error)))
 
     def read_index(self, wanted: str) -> tuple[str, BackupIndex]:
-        """Return a backup's id and index. Without `wanted` that is this engine's last backup, or
-        the repository's last if this engine has made none. Raises NotFound.
+        """Return a backup's id and index. Without `wanted` that is this engine's last backup that
+        isn't empty, or else the repository's. Raises NotFound.
         """
         found = select_backups(self.restic.list_snapshots())
-        own = [one for one in found if one["hostname"] == self.restic.host]
-        found = [one for one in found if one["id"].startswith(wanted)] if wanted else own or found
+        found = [one for one in found if one.id.startswith(wanted)]
+        filled = [
+            one for one in found if (one.facts["volumes"], one.facts["containers"]) != ("0", "0")
+        ]
+        own = [one for one in filled if one.hostname == self.restic.host]
         if not found:
             raise NotFound(
                 f"no such backup: {wanted}" if wanted else "the repository has no backup"
             )
-        name: str = found[-1]["short_id"]
-        if found[-1]["facts"]["problems"] != "0":
-            send(
-                warning=f"Warning: backup {name} is incomplete; `sampan backup ls` shows the others"
-            )
+        chosen = (own or filled or found)[-1]
+        for host, other in {one.hostname: one.short_id for one in filled}.items():
+            if host != chosen.hostname:
+                send(warning=f"The last backup of another engine, {host}, is --backup {other}")
+        name = chosen.short_id
+        if chosen.facts["problems"] != "0":
+            send(warning=f"Warning: backup {name} is incomplete; `sampan backup ls` shows others")
         text = b"".join(self.restic.read_file(name, INDEX))
         return name, msgspec.json.decode(text, type=BackupIndex)
 
+    def export(self, containers: Iterable[str] = ()) -> EngineDefinitions:
+        """Return the engine's definitions, or only those of the named containers."""
+        found = self.client.get("/sampan/definitions", [("container", one) for one in containers])
+        return codec.convert(found, EngineDefinitions)
 
-def send(**message: object) -> None:
-    """Write one line of the job's answer."""
-    sys.stdout.buffer.write(msgspec.json.encode(message) + b"\n")
-    sys.stdout.buffer.flush()
+    def create(self, wanted: EngineDefinitions) -> None:
+        """Create the objects whose names are free. Raises EngineError."""
+        body, headers = codec.encode(wanted), {"Content-Type": JSON_TYPE}
+        answer = self.client.call("POST", "/sampan/definitions", headers=headers, body=body)
+        for warning in codec.decode(answer.read(), list[str]):
+            send(warning=f"Warning: {warning}")
 
+    def read_state(self, container: str) -> StateView:
+        return codec.convert(self.client.get(f"/containers/{container}/json")["State"], StateView)
 
-def select_backups(snapshots: list[Json]) -> list[Json]:
-    return [one for one in snapshots if one["facts"].get("sampan") == "index"]
+    def find_image(self, name: str) -> FoundImage | None:
+        found = self.client.find(f"/images/{quote(name, '/:@')}/json")
+        return codec.convert(found, FoundImage) if found else None
+
+    def ensure_image(self, index: BackupIndex, image: str, *, tagged: bool = False) -> None:
+        """Load an image that the engine lacks; if `tagged`, give it its tags that are free."""
+        if image in index.images and not self.find_image(image):
+            send(text=f"Loading image {(index.tags.get(image) or [image])[0]}")
+            archive = self.steps.count(self.restic.read_file(index.images[image], "image.tar"))
+            answer = self.client.call("POST", "/images/load", query=[("quiet", "1")], body=archive)
+            for message in self.client.objects(answer):
+                if "error" in message:
+                    raise Internal(f"loading image {image}: {message['error']}")
+        for name in index.tags.get(image, ()) if tagged else ():
+            if not self.find_image(name):
+                repository, _, tag = name.rpartition(":")
+                self.client.post(f"/images/{image}/tag", [("repo", repository), ("tag", tag)])

@@ -84,11 +84,12 @@ async def make_late_parts(
     builds = await make_builds(core, parts, images, registries, jobs)
     updates = UpdateWiring(core, containers, images, registries)
     await updates.start()
+    stored_jobs = JobStore(core.storage.documents("jobs"))
     results = BackupResults(**core.shared, folder=core.instance.data_root / "backup")
     backups = BackupService(results, core.instance.exec_root / "backup.sock")
-    coverage = BackupCoverage(results=results, volumes=parts.volumes)
-    pauses = BackupPauses(Pauser(**core.shared), results.folder / "paused.json")
-    await pauses.release()
+    coverage = BackupCoverage(results=results, volumes=parts.volumes, jobs=stored_jobs)
+    pauses = BackupPauses(**core.shared)
+    await pauses.end_visible(results.folder / "paused.json")
     histories = ProjectHistories(**core.shared, documents=core.storage.documents(HISTORY))
     await histories.load()
     advise_on_firewall(core)
@@ -100,7 +101,7 @@ async def make_late_parts(
         containers=containers.definitions,
         volumes=parts.volumes,
         networks=networks,
-        jobs=JobStore(core.storage.documents("jobs")),
+        jobs=stored_jobs,
         create_job=create_job,
         logins=core.config.config_file.with_name("config.json"),
     )

@@ -9,16 +9,19 @@ import os
 import re
 import shutil
 import signal
+import sqlite3
 import threading
 import time
+from contextlib import closing
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
 
 import pytest
 
+from integration.backup.scenes import cheapen_key
+from integration.engine.scenes import list_events
 from integration.harness import running_engine
 from integration.killing import kill, wait_until
-from turns import choose_by_turn
 
 pytestmark = pytest.mark.timeout(600)
 
@@ -55,6 +58,7 @@ class Shop:
         self.files = self.run(f"{FILL}; {LIST}")
         self.first = engine.sampan("backup", "--to", self.repository, timeout=200).stdout
         self.key.write_text(re.search(r"^    (\S+)$", self.first, re.MULTILINE)[1] + "\n")
+        cheapen_key(self.repository, self.key.read_text().strip())
 
     def run(self, script):
         return self.engine.docker("exec", "shop-app-1", "sh", "-c", script).stdout
@@ -82,6 +86,25 @@ class Shop:
                 if b"sampan.backup.job" in Path(f"/proc/{pid}/cmdline").read_bytes():
                     return int(pid)
         raise AssertionError("no job runs")
+
+    def stop_job_in_pause(self):
+        """Start a backup, and stop its job while the project is paused; return client and job."""
+        client, job = self.start("backup"), []
+
+        def is_caught():
+            if not self.is_frozen():
+                return False
+            os.kill(pid := self.find_job(), signal.SIGSTOP)
+            job.append(pid)
+            return True
+
+        wait_until(is_caught, "nothing is paused", 200)
+        return client, job[0]
+
+    def is_frozen(self):
+        with closing(sqlite3.connect(self.engine.home / "data/sampan.db")) as database:
+            rows = database.execute("select body from documents where kind = 'container'")
+            return any(json.loads(body)["state"].get("frozen") for (body,) in rows)
 
     def check_counting(self):
         count = self.engine.home / "data/volumes/shop_two/_data/count"
@@ -112,14 +135,17 @@ def webhook():
         server.shutdown()
 
 
-def test_an_empty_engine_gets_the_project_back(shop):
+def test_a_new_engine_finds_the_lost_one_s_backups(shop):
     assert "Paused project shop" in shop.first
     lost = shop.project.rename(shop.project.with_name("lost"))
+    repository = shutil.copytree(shop.repository, shop.repository.with_name("copy"))
     with running_engine(busybox=False) as empty:
-        source = ("--from", shop.repository, "--key-file")
-        refused = empty.sampan("restore", *source, "-", stdin="wrong", check=False)
+        refused = empty.sampan(
+            "restore", "--from", repository, "--key-file=-", stdin="x", check=False
+        )
         assert "wrong password" in refused.stderr
-        empty.sampan("restore", *source, shop.key, timeout=200)
+        empty.sampan("backup", "--to", repository, "--key-file", shop.key)  # an empty backup
+        empty.sampan("restore", timeout=200)
         assert empty.docker("exec", "shop-app-1", "sh", "-c", LIST).stdout == shop.files
         empty.docker("stop", "shop-app-1")
         one, two = (path.stat().st_size for path in empty.home.glob("data/volumes/*/_data/count"))
@@ -132,27 +158,30 @@ def test_an_empty_engine_gets_the_project_back(shop):
     lost.rename(shop.project)
 
 
-def check_parts(shop, _webhook):
-    """A volume, a file and a dump are restored."""
+def test_a_volume_a_file_and_a_dump_are_restored_and_nothing_is_lost(shop):
     sampan = shop.engine.sampan
     assert "--replace" in sampan("restore", "shop_one", check=False).stderr
+    assert "in use by" in sampan("restore", "--replace", "shop_one", check=False).stderr
     shop.run("rm -r /one/a*")
     sampan("restore", "shop_one:a[1]/b/file")
     assert shop.run("cat /one/a*/b/file; stat -c %u /one/a*") == "text\n7\n"
+    shop.run("echo newer > '/one/a[1]/b/file'")
+    sampan("restore", "--replace", "shop_one:a[1]/b/file")
+    assert shop.run("cat /one/a*/b/file /one/a*/b/file.before-restore-*") == "text\nnewer\n"
     shop.engine.docker("run", "--rm", "-v", "copy:/one", "busybox", "touch", "/one/old")
     sampan("restore", "--as", "copy", "--replace", "shop_one")
     copy = ("run", "--rm", "-v", "copy:/one", "busybox", "sh", "-c", f"ls /one/old; {LIST}")
     assert shop.engine.docker(*copy).stdout == shop.files
+    sampan("volume", "rollback", "copy")
+    assert shop.engine.run_script("ls /one", "-v", "copy:/one").stdout == "old\n"
     assert sampan("restore", "--dump", "shop-app-1").stdout == "dumped ahoy\n"
 
 
-@pytest.mark.parametrize("victim", choose_by_turn(["job", "daemon"], "backup"))
+@pytest.mark.parametrize("victim", ["job", "daemon"])
 def test_a_kill_leaves_nothing_paused(shop, victim):
-    client = shop.start("backup")
-    wait_until((shop.home / "paused.json").exists, "nothing is paused", 200)
-    job = shop.find_job()
-    os.kill(job, signal.SIGSTOP)
-    wait_until(lambda: shop.show_status() == "paused", "it isn't paused")
+    client, job = shop.stop_job_in_pause()
+    assert shop.show_status() == "running"  # or else a proxy drops its route
+    assert not list_events(shop.engine, event="pause")
     if victim == "job":
         os.kill(job, signal.SIGKILL)
     else:
@@ -161,14 +190,13 @@ def test_a_kill_leaves_nothing_paused(shop, victim):
         os.kill(job, signal.SIGCONT)
         shop.engine.start()
     client.join()
-    wait_until(lambda: shop.show_status() == "running", "it stays paused")
+    wait_until(lambda: not shop.is_frozen(), "it stays paused")
     shop.check_counting()
     wait_until(lambda: not Path(f"/proc/{job}/cwd").exists(), "the job goes on")
     assert shop.read_state()["failure"]
 
 
-def check_trial(shop, _webhook):
-    """The restore test stays apart from the project, and is cleaned up after a kill."""
+def test_the_restore_test_stays_apart_and_is_cleaned_up_after_a_kill(shop):
     before, docker = shop.list_objects(), shop.engine.docker
     client = shop.start("backup", "test")
     copy = "sampan-restore-test-shop-app-1"
@@ -181,14 +209,13 @@ def check_trial(shop, _webhook):
     [found] = json.loads(shown)
     assert not found["HostConfig"]["PortBindings"]
     assert list(found["NetworkSettings"]["Networks"]) == ["sampan-restore-test"]
-    assert all("restore" in mount["Source"] for mount in found["Mounts"])
+    assert all(re.search("restore-test|backup/work", one["Source"]) for one in found["Mounts"])
     assert not found["Config"]["Labels"]["com.docker.compose.project"]
     wait_until(lambda: not (shop.home / "work").exists(), "the test's remains stay")
     assert shop.list_objects() == before
 
 
-def check_reports(shop, webhook):
-    """Failed and missed backups are reported; the schedule saves, forgets and tests."""
+def test_failures_are_reported_and_the_schedule_saves_forgets_and_tests(shop, webhook):
     address, calls = webhook
     shop.run("touch /one/broken")
     words = ("backup", "--webhook", address, "--keep", "last=1")
@@ -200,9 +227,9 @@ def check_reports(shop, webhook):
     assert "is incomplete" in refused
     shop.run("rm /one/broken")
 
-    shop.engine.stop()
+    shop.engine.stop()  # for long; and a wrong clock has dated the last test
     state = shop.read_state()
-    (shop.home / "state.json").write_text(json.dumps(state | {"due_ns": 1}))
+    (shop.home / "state.json").write_text(json.dumps(state | {"due_ns": 1, "tested_ns": 2**62}))
     shop.engine.start()
     tested = ("events", "--since", "1", "--filter", "type=backup", "--format", "{{.Action}}")
     wait_until(lambda: shop.read_state()["tests"], "no test", 400)
@@ -218,9 +245,11 @@ def check_reports(shop, webhook):
     assert (status["last_good"], status["unsaved"]) == (status["runs"][-2], [])
 
 
-@pytest.mark.parametrize(
-    "check", choose_by_turn([check_parts, check_trial, check_reports], "backup")
-)
-def test_by_turns(shop, webhook, check):
-    """Each call of restic takes half a second of processor time, so a whole run takes one check."""
-    check(shop, webhook)
+def test_the_schedule_follows_a_corrected_clock(shop):
+    due_ns = shop.read_state()["due_ns"]
+    shop.engine.stop()
+    ahead = shop.read_state() | {"due_ns": due_ns + 30 * 86400 * 10**9}
+    (shop.home / "state.json").write_text(json.dumps(ahead))
+    shop.engine.start()
+    wait_until(lambda: shop.read_state()["due_ns"] < ahead["due_ns"], "it waits for a month")
+    assert shop.read_state()["due_ns"] - time.time_ns() <= 86400 * 10**9

@@ -4,8 +4,7 @@ import os
 import subprocess
 import sys
 
-from sampan.backup.model import SavedTree
-from sampan.backup.saving import touch_mapped_files
+from sampan.backup.pausing import touch_mapped_files
 
 MAP = "import mmap; f = open('mapped', 'r+b'); m = mmap.mmap(f.fileno(), 0); print(); input()"
 
@@ -20,7 +19,6 @@ def test_only_mapped_files_get_a_new_time(tmp_path):
         process.stdout.readline()
         for file in files:
             os.utime(file, (1, 1))
-        tree = SavedTree(path=str(tmp_path), stored=str(tmp_path))
-        touch_mapped_files([{"State": {"Pid": process.pid}}], [tree])
+        touch_mapped_files([process.pid], [str(tmp_path)])
         process.communicate(b"\n")
     assert [file.stat().st_mtime > 1 for file in files] == [True, False]

@@ -1,6 +1,7 @@
 """`backup`, `backup ls`, `backup test` and `restore`. The engine does the work, on its machine."""
 
 import binascii
+import os
 import sys
 from pathlib import Path
 
@@ -15,13 +16,23 @@ from sampan.lib.jsontext import encode
 
 _SERVERS = ("sftp:", "s3:", "rest:", "b2:", "azure:", "gs:")
 _CREDENTIALS = ("AWS_", "B2_", "AZURE_", "GOOGLE_", "RESTIC_REST_", "RESTIC_CACERT")
-_STORED = ("schedule", "timezone", "keep", "max-pause", "webhook")
+_STORED = ("schedule", "timezone", "keep", "max-pause", "max-dump", "webhook")
+_LOGGED_LINES = 10  # of progress, of which one is printed where no terminal shows them
+
+
+def _complete_name(text: str) -> str:
+    """Return a volume's name as it is, and a path as an absolute one."""
+    is_path = text.startswith((".", "~")) or "/" in text.partition(":")[0]
+    return os.path.abspath(os.path.expanduser(text)) if is_path else text
 
 
 def _read_settings(context: Context, flags: Flags) -> dict[str, object]:
     given: dict[str, object] = {
         name.replace("-", "_"): flags.text(name) for name in _STORED if flags.given(name)
     }
+    for name in ("include", "exclude"):
+        if flags.given(name):
+            given[name] = [_complete_name(text) for text in flags.items(name)]
     if place := flags.text("to") or flags.text("from"):
         given["repository"] = place if place.startswith(_SERVERS) else str(Path(place).absolute())
         if ":" in place.partition("/")[0] and not place.startswith(_SERVERS):
@@ -42,9 +53,16 @@ def _read_settings(context: Context, flags: Flags) -> dict[str, object]:
 def _run_job(context: Context, flags: Flags, kind: str, **request: object) -> Any:
     """Run a job and print its messages; return its listing, if it has one."""
     body = {"settings": _read_settings(context, flags), "backup": flags.text("backup"), **request}
-    listing = None
-    for message in context.client.objects(context.client.post_raw(f"/backups/{kind}", body=body)):
-        if "text" in message:
+    answer = context.client.post_raw(f"/backups/{kind}", body={**body, "progress": True})
+    listing, shown, is_terminal = None, 0, sys.stderr.isatty()
+    for message in context.client.objects(answer):
+        if shown and is_terminal:
+            context.err("\r\x1b[K")
+        shown = shown + 1 if "progress" in message else 0
+        if shown:
+            if is_terminal or not shown % _LOGGED_LINES:
+                context.err(f"    {message['progress']}" + ("" if is_terminal else "\n"))
+        elif "text" in message:
             context.say(message["text"])
         elif "warning" in message:
             context.err(message["warning"] + "\n")
@@ -60,7 +78,20 @@ def _run_job(context: Context, flags: Flags, kind: str, **request: object) -> An
 
 
 def run_backup(context: Context, flags: Flags, _names: list[str]) -> None:
-    _run_job(context, flags, "save")
+    if not flags.on("dry-run"):
+        _run_job(context, flags, "save")
+        return
+    rows = [["DATA", "SIZE", "SAVED", "USED BY"]]
+    listing = _run_job(context, flags, "plan")
+    for one in listing:
+        size = "" if one["Size"] is None else format_size(one["Size"])
+        saved = f"NO: {one['Lack']}" if one["Lack"] else "yes"
+        saved = f"no: {one['LeftOut']}" if one["LeftOut"] else saved
+        rows.append([one["Name"], size, saved, ", ".join(one["Users"])])
+        rows += [[path, "", "no: excluded", ""] for path in one["Excluded"]]
+    context.out(align(rows))
+    if any(one["Lack"] for one in listing):
+        raise Exit(1, "a backup would be incomplete")
 
 
 def run_backup_test(context: Context, flags: Flags, _names: list[str]) -> None:
@@ -89,11 +120,16 @@ def run_backup_ls(context: Context, flags: Flags, _names: list[str]) -> None:
 
 
 def run_restore(context: Context, flags: Flags, names: list[str]) -> None:
-    if not names and (flags.given("as") or flags.on("replace")):
-        raise Exit(1, "--as and --replace need a VOLUME")
+    target, project = _complete_name("".join(names)), flags.text("project")
+    rename, replace = flags.text("as"), flags.on("replace")
+    if not target and (flags.given("as") or (replace and not project)):
+        raise Exit(1, "--as needs a VOLUME or PATH, and --replace one of these or --project")
+    if flags.given("project") and (target or not project or flags.given("dump")):
+        raise Exit(1, "--project needs a name, and takes no VOLUME, PATH or --dump")
     if not flags.given("dump"):
-        rename, replace = flags.text("as"), flags.on("replace")
-        _run_job(context, flags, "restore", target="".join(names), rename=rename, replace=replace)
+        rename = os.path.abspath(rename) if rename and target.startswith("/") else rename
+        wishes = {"target": target, "project": project, "rename": rename, "replace": replace}
+        _run_job(context, flags, "restore", **wishes)
     elif names or sys.stdout.isatty():
         raise Exit(1, "--dump takes no VOLUME, and its output must go to a file or a pipe")
     else:
@@ -114,6 +150,10 @@ BACKUP = Command(
         Flag("--timezone string", "Time zone of the schedule", shown="UTC"),
         Flag("--keep string", "Backups to keep", shown="last=5,daily=7,weekly=4,monthly=6"),
         Flag("--max-pause string", "Longest pause of a project", shown="10m"),
+        Flag("--max-dump string", "Longest time of a database's dump", shown="1h"),
+        Flag("--include stringArray", "Save this file or folder, whatever its size"),
+        Flag("--exclude stringArray", "Leave out this file, folder or volume"),
+        Flag("--dry-run", "List what would be saved and what not, and change nothing"),
         Flag("--webhook string", "URL that is told of failed and missed backups"),
     ),
     most=0,
@@ -122,12 +162,13 @@ LS = Command(run_backup_ls, "[OPTIONS]", flags=(*_FROM, Flag("--json", "Print JS
 TEST = Command(run_backup_test, "[OPTIONS]", flags=(*_FROM, _WHICH))
 RESTORE = Command(
     run_restore,
-    "[OPTIONS] [VOLUME[:FILE]]",
+    "[OPTIONS] [VOLUME[:FILE]|PATH]",
     flags=(
         *_FROM,
         _WHICH,
-        Flag("--as string", "Restore into the volume of this name"),
-        Flag("--replace", "Overwrite the volume or file if it exists"),
+        Flag("--as string", "Restore into the volume of this name, or to this path"),
+        Flag("--project string", "Restore only this Compose project"),
+        Flag("--replace", "Replace existing data, and keep it aside"),
         Flag("--dump string", "Write the database dump of this container to STDOUT"),
     ),
 )

@@ -4,10 +4,19 @@ from msgspec import Struct
 
 from sampan.engine.backups.model import BackupRun
 from sampan.engine.backups.results import BackupResults
-from sampan.engine.backups.sources import EXCLUDED, DataUser, EngineData, list_sources
+from sampan.engine.backups.sources import (
+    EXCLUDED,
+    DataUser,
+    EngineData,
+    list_job_mounts,
+    list_sources,
+)
 from sampan.engine.containers.record import Container
+from sampan.engine.definitions.containers import describe_mount
+from sampan.engine.definitions.model import JobDefinition
+from sampan.engine.jobs.store import JobStore
 from sampan.engine.volumes import Volumes, view
-from sampan.lib.labels import BACKUP_TRIAL
+from sampan.lib.labels import BACKUP_TRIAL, read_labels
 from sampan.lib.structs import Collaborator
 
 
@@ -35,15 +44,22 @@ class BackupStatus(Struct, frozen=True):
 class BackupCoverage(Collaborator, kw_only=True):
     results: BackupResults
     volumes: Volumes
+    jobs: JobStore
 
     async def locate_data(self) -> EngineData:
         """Return the volumes and the users of data, without those of a restore test."""
         volumes = await self.results.workers.run(self.volumes.store.list)
         users = map(_describe_user, self.results.registry.list())
+        jobs = [
+            JobDefinition(Name=f"job {one.job.name}", Spec=one.job.spec)
+            for one in await self.results.workers.run(self.jobs.load)
+            if one.job.spec
+        ]
         return EngineData(
             str(self.results.folder.parent),
             [view(one) for one in volumes if BACKUP_TRIAL not in one.labels],
-            [one for one in users if BACKUP_TRIAL not in one.labels],
+            [one for one in users if BACKUP_TRIAL not in one.labels]
+            + list(map(_describe_job, jobs)),
         )
 
     async def describe(self) -> BackupStatus:
@@ -74,5 +90,15 @@ class BackupCoverage(Collaborator, kw_only=True):
 
 def _describe_user(container: Container) -> DataUser:
     name = container.succession.name if container.succession else container.name
-    has_run = bool(container.state.started_ns)
-    return DataUser(name, container.own_labels, container.mounts, has_run, container.auto_remove)
+    return DataUser(
+        name,
+        container.own_labels,
+        list(map(describe_mount, container.mounts)),
+        has_run=bool(container.state.started_ns),
+        is_passing=container.auto_remove,
+        is_running=container.state.running,
+    )
+
+
+def _describe_job(job: JobDefinition) -> DataUser:
+    return DataUser(job.Name, read_labels(job.request.Labels), list_job_mounts(job), has_run=False)

@@ -20,6 +20,8 @@ Stored = TypeVar("Stored")
 JobKind = Literal["save", "restore", "test", "list", "dump", "plan", "clean"]
 RunResult = Literal["complete", "incomplete", "passed", "failed", "missed", "cancelled"]
 
+BESIDE_OTHERS = ("list", "dump", "plan")  # the jobs that change nothing
+
 # Files and folders below the data root that every backup saves. A restore of the whole engine
 # writes those that are missing before any container starts, and publishes `restore` at its end.
 ENGINE_FILES = ("alerts.json", "domains/caddy/storage", "sockets.json")
@@ -54,6 +56,14 @@ class BackupRequest(Struct, frozen=True, kw_only=True):
     rename: str = ""
     replace: bool = False
     progress: bool = False
+
+
+class PauseRequest(Struct, frozen=True):
+    """A job's wish to pause the containers that write to `paths`; it chooses the `name`."""
+
+    name: str = ""
+    paths: list[str] = []
+    limit_s: float = 600.0
 
 
 class JobOutcome(Struct, frozen=True, kw_only=True):

@@ -1,49 +1,60 @@
-"""Pause containers for a backup, in a way that no kill can make lasting.
-
-If the job dies, its request ends and with it the pause. If the daemon dies, the monitors thaw their
-containers at once; the next daemon finds them in `paused.json` and corrects their records.
-"""
+"""Hold the engine's counted pause for a backup's job, for a limited time."""
 
 import asyncio
-from collections.abc import AsyncIterator, Sequence
-from contextlib import asynccontextmanager, suppress
+from collections.abc import AsyncGenerator, Collection
+from contextlib import suppress
 from pathlib import Path
 
-from sampan.engine.backups.model import read_record, write_record
+import msgspec
+
+from sampan.engine.backups.model import PauseRequest, read_record
+from sampan.engine.backups.sources import is_within
+from sampan.engine.containers.record import Container
+from sampan.engine.containers.run.freeze import UPDATE_ENDS_S, Hold
 from sampan.engine.containers.run.pause import Pauser
 from sampan.errors import Conflict, NotFound
-from sampan.lib.concurrency.workers import finish
 
 
-class BackupPauses:
-    def __init__(self, pauser: Pauser, journal: Path) -> None:
-        self._pauser, self._journal = pauser, journal
-        self._lock = asyncio.Lock()
+class BackupPauses(Pauser):
+    _holds: dict[str, Hold] = msgspec.field(default_factory=dict)
 
-    @asynccontextmanager
-    async def hold(self, containers: Sequence[str]) -> AsyncIterator[None]:
-        """Keep the running containers paused; those that are paused already stay so afterwards."""
-        async with self._lock:
-            found = filter(None, map(self._pauser.registry.find, containers))
-            ids = [one.id for one in found if not one.state.paused]
-            try:
-                if ids:
-                    await self._pauser.workers.run(write_record, self._journal, ids)
-                await finish(asyncio.ensure_future(self._pause(ids)))
-                yield
-            finally:
-                await finish(asyncio.ensure_future(self.release()))
+    async def hold(self, wanted: PauseRequest, ids: Collection[str]) -> AsyncGenerator[bytes, None]:
+        """Pause the writers of the paths and the containers `ids`, yield a line with their pids,
+        and keep them paused until the generator is closed or the time is up.
+        """
 
-    async def _pause(self, ids: Sequence[str]) -> None:
-        for one in ids:
-            with suppress(Conflict, NotFound):  # it has ended
-                await self._pauser.pause(one, held=True)
+        def is_chosen(one: Container) -> bool:
+            sources = (mount.source for mount in one.mounts if mount.rw and mount.source)
+            return one.id in ids or any(is_within(source, wanted.paths) for source in sources)
 
-    async def release(self) -> None:
-        """Unpause the containers in the journal, then remove the journal."""
-        ids = await self._pauser.workers.run(read_record, self._journal, list[str])
-        ends = await asyncio.gather(*map(self._pauser.unpause, ids), return_exceptions=True)
-        for end in ends:
-            if end is not None and not isinstance(end, Conflict | NotFound):
-                raise end
-        await self._pauser.workers.run(self._journal.unlink, missing_ok=True)
+        try:
+            async with self.live.freezes.hold(self.registry, is_chosen) as hold:
+                self._holds[wanted.name] = hold
+                yield msgspec.json.encode(list(hold.pids.values())) + b"\n"
+                await asyncio.sleep(wanted.limit_s)  # a job that hangs can't end it
+                if any(map(is_chosen, self.registry.list())):
+                    hold.broken = "it wasn't read in time (--max-pause)"
+            await asyncio.Event().wait()
+        finally:
+            self._holds.pop(wanted.name, None)
+
+    def explain_broken(self, name: str) -> str:
+        """Return why a writer may have run during the named pause; "" if none has."""
+        return self._holds[name].broken if name in self._holds else "its pause has ended early"
+
+    async def wait_for_update(self, name: str) -> None:
+        """Wait until the container of this name is not being replaced, but not without end."""
+
+        def is_settled() -> bool:
+            return all(
+                not one.succession or one.succession.name != name for one in self.registry.list()
+            )
+
+        await self.live.starts.until(is_settled, UPDATE_ENDS_S)
+
+    async def end_visible(self, journal: Path) -> None:
+        """Unpause the containers that a killed daemon of the first release has noted."""
+        for identifier in await self.workers.run(read_record, journal, list[str]):
+            with suppress(Conflict, NotFound):
+                await self.unpause(identifier)
+        await self.workers.run(journal.unlink, missing_ok=True)

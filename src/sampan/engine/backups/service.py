@@ -16,7 +16,7 @@ from pathlib import Path
 
 import msgspec
 
-from sampan.engine.backups.model import BackupRequest, JobKind, JobOutcome
+from sampan.engine.backups.model import BESIDE_OTHERS, BackupRequest, JobKind, JobOutcome
 from sampan.engine.backups.results import BackupResults
 from sampan.engine.causes import BACKUP, caused_by
 from sampan.errors import Conflict
@@ -28,7 +28,6 @@ log = logging.getLogger(__name__)
 _HOUR_NS = 3600 * NANOS
 _TEST_AFTER_NS = 164 * _HOUR_NS  # a week, less the time that a backup and its test may take
 _LINE_BYTES = 1 << 24
-_BESIDE_OTHERS = ("list", "dump", "plan")
 _UNATTENDED = BackupRequest()
 
 Listen = Callable[[socket.socket], Awaitable[None]]
@@ -61,7 +60,7 @@ class BackupService:
     async def begin(self, kind: JobKind, request: BackupRequest) -> AsyncGenerator[bytes, None]:
         """Return the lines of a job, which runs while they are read."""
         await self._activate()
-        return self._spawn(kind, request) if kind in _BESIDE_OTHERS else self._run(kind, request)
+        return self._spawn(kind, request) if kind in BESIDE_OTHERS else self._run(kind, request)
 
     async def _activate(self) -> None:
         if not self._is_active:

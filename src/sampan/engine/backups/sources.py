@@ -13,7 +13,9 @@ from pathlib import Path
 from msgspec import Struct
 
 from sampan.engine.backups.model import BackupSettings
-from sampan.engine.containers.record import MountPoint
+from sampan.engine.containers.create.mounts import plan_mounts
+from sampan.engine.definitions.model import JobDefinition, ResolvedMount
+from sampan.errors import InvalidArgument
 from sampan.lib.labels import BACKUP, BACKUP_EXCLUDE, COMPOSE, read_labels
 from sampan.volumes.drivers import is_host_bind
 from sampan.volumes.model import ANONYMOUS_LABEL
@@ -34,13 +36,18 @@ _WORD = re.compile(r"[\w./@+-]+")
 
 
 class DataUser(Struct, frozen=True):
-    """A container or job with its creator's labels. One that `is_passing` ends with its run."""
+    """A container or `job NAME`, with its creator's labels. If it `is_passing`, it has `--rm`."""
 
     name: str
     labels: Mapping[str, str]
-    mounts: tuple[MountPoint, ...]
+    mounts: list[ResolvedMount]
     has_run: bool = True
     is_passing: bool = False
+    is_running: bool = False
+
+    @property
+    def title(self) -> str:
+        return self.name if self.name.startswith("job ") else f"container {self.name}"
 
 
 class EngineData(Struct, frozen=True):
@@ -73,6 +80,10 @@ class DataSource(Struct, kw_only=True):
     def name(self) -> str:
         return self.volume or self.path
 
+    @property
+    def title(self) -> str:
+        return f"volume {self.volume}" if self.volume else self.path
+
 
 def is_within(path: str, folders: Iterable[str]) -> bool:
     """Return whether the path is one of the folders, or lies in one."""
@@ -91,6 +102,22 @@ def find_folder(options: Mapping[str, str] | None) -> str | None:
     """
     device = (options or {}).get("device", "")
     return device if not device or is_host_bind(options or {}) else None
+
+
+def list_job_mounts(job: JobDefinition) -> list[ResolvedMount]:
+    """Return the mounts that each run of the job asks for."""
+    try:
+        points = [
+            one.point for one in plan_mounts(job.request, job.request.HostConfig, lambda _: ())
+        ]
+    except InvalidArgument:  # it can't run
+        return []
+    return [
+        ResolvedMount(
+            Type=one.type, Source=one.source, Name=one.name, Destination=one.destination, RW=one.rw
+        )
+        for one in points
+    ]
 
 
 def list_sources(engine: EngineData, settings: BackupSettings) -> list[DataSource]:
@@ -112,7 +139,7 @@ class _SourceFinder:
         self._volumes: dict[str, DataSource] = {}
         self._labelled: set[str] = set()  # the paths that containers' labels exclude
         self._words: dict[Path, set[str]] = {}  # of Compose files
-        mounts = [(one.name, user.is_passing) for user in engine.users for one in user.mounts]
+        mounts = [(one.Name, user.is_passing) for user in engine.users for one in user.mounts]
         self._passing = {name for name, is_passing in mounts if (name, False) not in mounts}
         self._used = {name for name, _ in mounts}
 
@@ -146,16 +173,16 @@ class _SourceFinder:
         folder = os.path.realpath(folder) if folder.startswith("/") else "/"
         found = []
         for mount in user.mounts:
-            if mount.type == "bind":
-                source = self.add_path(mount.source, is_wanted=False)
-            elif mount.name in self._volumes:
-                source = self._volumes[mount.name]
+            if mount.Type == "bind":
+                source = self.add_path(mount.Source, is_wanted=False)
+            elif mount.Name in self._volumes:
+                source = self._volumes[mount.Name]
             else:
                 continue
             found.append(source)
-            places = [mount.destination, *source.names]  # a label may name either side
+            places = [mount.Destination, *source.names]  # a label may name either side
             if not any(is_within(place, excluded) for place in places):
-                source.is_wanted |= is_saved or mount.type == "volume"
+                source.is_wanted |= is_saved or mount.Type == "volume"
                 source.is_needed |= user.has_run and not user.is_passing
             self._labelled |= {
                 source.path + path.removeprefix(place)

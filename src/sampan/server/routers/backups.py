@@ -1,20 +1,18 @@
 """/backups: the jobs that `sampan` asks for, and what these ask of the engine. Not Docker's."""
 
-import asyncio
-from collections.abc import AsyncGenerator
 from functools import partial
 
 from aiohttp import web
 
 from sampan.engine.backups.coverage import BackupCoverage
-from sampan.engine.backups.model import BackupRequest, JobKind
+from sampan.engine.backups.model import BackupRequest, JobKind, PauseRequest
 from sampan.engine.backups.pauses import BackupPauses
 from sampan.engine.backups.service import BackupService
 from sampan.server import streams
 from sampan.server.call import JSON, EngineCall
 from sampan.server.routes import EngineRoute, answer
 
-_ASKED: tuple[JobKind, ...] = ("save", "restore", "test", "list", "dump")
+_ASKED: tuple[JobKind, ...] = ("save", "restore", "test", "list", "dump", "plan")
 
 
 def make_backup_routes(
@@ -26,19 +24,16 @@ def make_backup_routes(
 
     async def pause(call: EngineCall) -> web.StreamResponse:
         """Answer when the containers are paused, and keep them so until the client leaves."""
-        if not call.texts("id"):
-            async with pauses.hold([]):
-                return call.empty()
-
-        async def hold() -> AsyncGenerator[bytes, None]:
-            async with pauses.hold(call.texts("id")):
-                yield b"{}\n"
-                await asyncio.Event().wait()
-
-        return await streams.send_bytes(call, hold(), JSON)
+        wanted, ids = await call.optional_body(PauseRequest), call.texts("id")
+        if not (wanted or ids):
+            return call.empty()
+        return await streams.send_bytes(call, pauses.hold(wanted or PauseRequest(), ids), JSON)
 
     return [
         *(EngineRoute("POST", f"/backups/{kind}", partial(run_job, kind)) for kind in _ASKED),
         EngineRoute("POST", "/backups/pause", pause),
+        answer("GET /backups/pause/{name}", lambda call: pauses.explain_broken(call.subject)),
+        answer("POST /backups/updated", lambda c: pauses.wait_for_update(c.text("container")), 204),
+        answer("GET /backups/data", lambda _: coverage.locate_data()),
         answer("GET /backups/status", lambda _: coverage.describe()),
     ]

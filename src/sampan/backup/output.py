@@ -1,0 +1,46 @@
+"""Write a job's answer: lines of JSON that the daemon passes on to the client, or logs."""
+
+import sys
+import threading
+import time
+from collections.abc import Iterable, Iterator
+
+import msgspec
+
+from sampan.lib.units import human_size
+
+_PROGRESS_S = 1.0
+_writing = threading.Lock()  # restic's notices come from a thread
+
+
+def send(**message: object) -> None:
+    """Write one line: `text`, `warning`, `progress`, `data`, `listing`, `log` or `outcome`."""
+    with _writing:
+        sys.stdout.buffer.write(msgspec.json.encode(message) + b"\n")
+        sys.stdout.buffer.flush()
+
+
+class StepCounter:
+    """Tells the user which of `total` steps runs and, if `shows_bytes`, how far it has come."""
+
+    def __init__(self, *, shows_bytes: bool) -> None:
+        self.total = self._done = 0
+        self._shows_bytes, self._shown_s = shows_bytes, 0.0
+
+    def begin(self, text: str) -> None:
+        self._done, self._shown_s = self._done + 1, time.monotonic()
+        send(text=f"[{self._done}/{max(self.total, self._done)}] {text}")
+
+    def show(self, done_bytes: int, total_bytes: int = 0) -> None:
+        if self._shows_bytes and time.monotonic() > self._shown_s + _PROGRESS_S:
+            self._shown_s = time.monotonic()
+            rest = f" of {human_size(max(total_bytes, done_bytes))}" if total_bytes else ""
+            send(progress=human_size(done_bytes) + rest)
+
+    def count(self, chunks: Iterable[bytes], total_bytes: int = 0) -> Iterator[bytes]:
+        """Yield the chunks, and show how many bytes they have had."""
+        done_bytes = 0
+        for chunk in chunks:
+            done_bytes += len(chunk)
+            self.show(done_bytes, total_bytes)
+            yield chunk

@@ -1,0 +1,67 @@
+"""Keep the writers of some trees paused. The daemon holds the pause for as long as the request is
+open, so it ends with this process.
+"""
+
+import os
+import secrets
+import time
+from collections.abc import Iterator, Sequence
+from contextlib import closing, contextmanager, suppress
+from pathlib import Path
+
+import msgspec
+
+from sampan.backup.model import BackupIndex, SavedGroup
+from sampan.backup.output import send
+from sampan.backup.restic import Watch
+from sampan.backup.session import BackupSession
+from sampan.engine.backups.model import PauseRequest
+from sampan.errors import Unavailable
+from sampan.lib.go.goduration import parse_duration_ns
+
+
+@contextmanager
+def pause_writers(session: BackupSession, index: BackupIndex, group: SavedGroup) -> Iterator[Watch]:
+    """Yield a function that raises Unavailable when the time is up; raise so for a broken pause."""
+    limit, paths = session.settings.max_pause, [tree.path for tree in group.trees]
+    names = [
+        name for name, path in index.aliases.items() if any(t.holds(path) for t in group.trees)
+    ]
+    request = PauseRequest(secrets.token_hex(8), paths + names, parse_duration_ns(limit) / 1e9)
+    held = session.client.post_raw("/backups/pause", body=msgspec.to_builtins(request))
+    answer = held.chunks()  # which closes the request when it is dropped
+    with closing(held):
+        pids, began = msgspec.json.decode(next(answer), type=list[int]), time.monotonic()
+
+        def watch() -> None:
+            if pids and time.monotonic() - began > request.limit_s:
+                raise Unavailable(f"it wasn't read within a pause of {limit} (--max-pause)")
+
+        touch_mapped_files(pids, paths)
+        yield watch
+        touch_mapped_files(pids, paths)
+        watch()
+        if broken := session.client.get(f"/backups/pause/{request.name}"):
+            raise Unavailable(broken)
+    if pids:
+        send(text=f"Paused {group.name} for {time.monotonic() - began:.1f} s")
+
+
+def touch_mapped_files(pids: Sequence[int], paths: Sequence[str]) -> None:
+    """Set the time of the files that the containers of these processes write through memory maps.
+
+    The kernel does so only for a page's first change, so restic would take them for unchanged.
+    """
+    spaces, devices = set(), {path.stat().st_dev for path in map(Path, paths) if path.exists()}
+    for pid in pids:
+        with suppress(OSError):  # it has ended
+            spaces.add(Path(f"/proc/{pid}/ns/mnt").readlink())
+    for process in Path("/proc").glob("[0-9]*"):
+        with suppress(OSError):
+            if (process / "ns/mnt").readlink() not in spaces:
+                continue
+            for line in (process / "maps").read_text(errors="replace").splitlines():
+                span, access = line.split()[:2]
+                file = process / "map_files" / "-".join(one.lstrip("0") for one in span.split("-"))
+                if access[1::2] == "ws" and file.stat().st_dev in devices:
+                    os.utime(file)

@@ -1,0 +1,69 @@
+"""Decide which of an engine's snapshots may be forgotten. Pure.
+
+The snapshot of a backup's index has the tags `sampan=index`, `parts` (the other snapshots),
+`serial` (its number on its engine: clocks may be wrong) and `lacks` (a hash for each problem).
+"""
+
+from collections.abc import Sequence
+from datetime import date
+
+from sampan.backup.restic import ResticSnapshot
+from sampan.errors import InvalidArgument
+
+_PERIODS = {"hourly": 13, "daily": 10, "weekly": 0, "monthly": 7, "yearly": 4}  # letters of a time
+
+
+def parse_keep(text: str) -> dict[str, int]:
+    """Return the counts of a rule like `daily=7,weekly=4`. Raises InvalidArgument."""
+    rules = ["".join(rule.lower().split()).partition("=")[::2] for rule in text.split(",")]
+    names = ("last", *_PERIODS)
+    if not all(name in names and count.isdecimal() and int(count) for name, count in rules):
+        hint = f"give counts for {', '.join(names)}, such as daily=7,weekly=4"
+        raise InvalidArgument(f'invalid retention rule "{text}"', hint=hint)
+    return {name: int(count) for name, count in rules}
+
+
+def select_backups(snapshots: Sequence[ResticSnapshot]) -> list[ResticSnapshot]:
+    """Return the backups, oldest first; those of one engine in the order of their making."""
+    found = [one for one in snapshots if one.facts.get("sampan") == "index"]
+    made = sorted(found, key=lambda one: int(one.facts.get("serial", 0)))
+    hosts = {one.hostname for one in found}
+    by_host = {host: iter([one for one in made if one.hostname == host]) for host in hosts}
+    return [next(by_host[one.hostname]) for one in found]
+
+
+def list_parts(backups: Sequence[ResticSnapshot]) -> set[str]:
+    return {part for one in backups for part in one.facts["parts"].split("+")}
+
+
+def list_expired(own: Sequence[ResticSnapshot], keep: str) -> list[ResticSnapshot]:
+    """Return the backups that the rule lets go, and the snapshots that no other backup needs.
+
+    Each period keeps its fullest backup. Besides, a backup stays until a newer one lacks nothing
+    that it has: a lasting fault costs neither the last good copy nor room without end.
+    """
+    backups, chosen = select_backups(own)[::-1], set()
+    for period, count in parse_keep(keep).items():
+        slots: dict[object, list[ResticSnapshot]] = {}
+        for one in backups:
+            slots.setdefault(_name_slot(one, period), []).append(one)
+        fullest = [min(slot, key=lambda one: len(_list_lacks(one))) for slot in slots.values()]
+        chosen |= {one.id for one in fullest[:count]}
+    kept: list[ResticSnapshot] = []
+    for one in backups:
+        if one.id in chosen or not any(_list_lacks(newer) <= _list_lacks(one) for newer in kept):
+            kept.append(one)
+    needed = list_parts(kept) | {one.short_id for one in kept}
+    return [one for one in own if one.short_id not in needed]
+
+
+def _name_slot(backup: ResticSnapshot, period: str) -> object:
+    if period == "weekly":
+        return date.fromisoformat(backup.time[:10]).isocalendar()[:2]
+    return backup.id if period == "last" else backup.time[: _PERIODS[period]]
+
+
+def _list_lacks(backup: ResticSnapshot) -> set[str]:
+    if backup.facts["problems"] == "0":
+        return set()
+    return set(backup.facts.get("lacks", backup.id).split("+"))  # the first release didn't tell

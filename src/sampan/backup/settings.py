@@ -1,0 +1,62 @@
+"""Check the settings that a user gives, and merge them with the stored ones."""
+
+import os
+from collections.abc import Mapping
+from pathlib import Path
+
+import msgspec
+from msgspec.structs import asdict, replace
+
+from sampan.backup.retention import parse_keep
+from sampan.engine.backups.model import BackupSettings
+from sampan.engine.backups.sources import KERNEL_TREES, EngineData, is_within, list_sources
+from sampan.errors import InvalidArgument
+from sampan.lib.cron import parse_schedule
+from sampan.lib.labels import tidy_span
+
+
+def merge_settings(stored: BackupSettings, given: Mapping[str, object]) -> BackupSettings:
+    """Return the stored settings with the given ones in their place. Raises InvalidArgument.
+
+    Paths are added to `include` and `exclude`, and each leaves the other list.
+    """
+    try:
+        merged = msgspec.convert(asdict(stored) | dict(given), BackupSettings)
+        spans = {"max_pause": tidy_span(merged.max_pause), "max_dump": tidy_span(merged.max_dump)}
+    except ValueError as error:
+        raise InvalidArgument(f"invalid backup settings: {error}") from error
+    if merged.webhook and not merged.webhook.startswith(("http://", "https://")):
+        raise InvalidArgument("the webhook must be an http or https address")
+    if merged.schedule != "off":
+        parse_schedule(merged.schedule, merged.timezone)
+    parse_keep(merged.keep)
+    included = set(merged.include if "include" in given else ())
+    excluded = set(merged.exclude if "exclude" in given else ())
+    exclude = sorted(set(stored.exclude) - included | excluded)
+    for path in included:
+        if path == "/" or is_within(path, KERNEL_TREES):
+            raise InvalidArgument(f"{path} can't be saved", hint="include the folders with data")
+        if above := [one for one in exclude if is_within(path, [one])]:
+            raise InvalidArgument(f"{path} can't be included: {above[0]} is excluded")
+    include = sorted(one for one in set(stored.include) - excluded | included if one[:1] == "/")
+    return replace(merged, **spans, include=include, exclude=exclude)
+
+
+def check_places(settings: BackupSettings, given: Mapping[str, object], engine: EngineData) -> None:
+    """Refuse a new repository above the data, and paths or volumes that don't exist."""
+    chosen, volumes = msgspec.convert(given, BackupSettings), {one.Name for one in engine.volumes}
+    for name in {*chosen.include, *chosen.exclude} - volumes:
+        if not name.startswith("/"):
+            raise InvalidArgument(f"no such volume: {name}", hint=f"for a folder, write ./{name}")
+        if name in chosen.include and not os.path.lexists(name):
+            raise InvalidArgument(f"{name} doesn't exist on the engine's machine")
+    folder = os.path.realpath(chosen.repository) if chosen.repository.startswith("/") else ""
+    if folder and not Path(folder, "keys").is_dir():
+        sources = list_sources(engine, replace(settings, repository=""))
+        paths = [one.path for one in sources if not one.left_out and one.path != folder]
+        for path in [os.path.realpath(engine.data_root), *paths]:
+            if is_within(path, [folder]):
+                hint = f"give it a folder of its own, such as {Path(folder, 'sampan-backups')}"
+                raise InvalidArgument(
+                    f"the repository can't lie above the data in {path}", hint=hint
+                )

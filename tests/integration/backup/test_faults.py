@@ -1,0 +1,290 @@
+"""A backup that lacks something says so, and neither it nor a restore does harm."""
+
+import json
+import os
+import shutil
+import subprocess
+import threading
+import time
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+
+from integration.backup.scenes import (
+    describe_files,
+    list_backups,
+    make_repository,
+    mounted_disk,
+    write_files,
+)
+from integration.engine.scenes import (
+    list_events,
+    list_states,
+    list_volumes,
+    refuse,
+    start_script,
+    tidy,
+    write_project,
+)
+from integration.harness import BUSYBOX, eventually
+from integration.small_disk import engine_on_small_disk
+from programs import write_script
+from sampan.store.removal import remove_tree
+
+pytestmark = pytest.mark.timeout(600)
+
+IDLE = {"image": BUSYBOX, "command": "sleep 600", "stop_signal": "KILL"}
+NEST = f"for n in $(seq 20); do mkdir {'d' * 250}; cd -P d*; touch file; done"
+
+
+@pytest.fixture
+def engine(file_engine, tmp_path):
+    """The engine with an empty repository, no objects and no other settings."""
+    repository, _, key = make_repository(tmp_path)
+    settings = {"repository": str(repository), "key": key.read_text(), "schedule": "off"}
+    shutil.rmtree(file_engine.home / "data/backup/cache", ignore_errors=True)
+    write_files(file_engine.home, {"data/backup/settings.json": json.dumps(settings)})
+    yield file_engine
+    tidy(file_engine)
+
+
+def read_status(engine):
+    return engine.call("GET", "/backups/status")
+
+
+def test_labels_of_an_image_steer_nothing(engine, tmp_path):
+    labels = "org.sampan.backup.trial=x org.sampan.backup=false org.sampan.backup.dump=false "
+    labels += "com.docker.swarm.task.id=x org.sampan.backup.exclude=/data"
+    write_files(tmp_path, {"app/Dockerfile": f"FROM {BUSYBOX}\nLABEL {labels}\nVOLUME /data"})
+    engine.docker("build", "-t", "app", tmp_path / "app")
+    engine.docker("run", "-d", "--name", "app", "app", "sh", "-c", "touch /data/file; sleep 600")
+    assert "1 volumes, 1 containers" in engine.sampan("backup").stdout
+    engine.docker("rm", "-fv", "app")
+    engine.sampan("restore")
+    assert engine.docker("exec", "app", "ls", "/data").stdout == "file\n"
+
+
+def test_a_large_folder_waits_for_a_decision(engine, tmp_path):
+    media, conf, since = tmp_path / "media", tmp_path / "conf", time.time()
+    write_files(tmp_path, {"media/film": "", "conf/cache/big": "x", "conf/ini": "mine"})
+    os.truncate(media / "film", 11 * 10**9)
+    mounts = (f"-v{media}:/media:ro", f"-v{conf}:/conf", "-v/proc:/host", f"-v{engine.socket}:/s")
+    engine.start_idle("player", *mounts, "-l", "org.sampan.backup.exclude=/conf/cache")
+    engine.start_idle("other", "-vrows:/rows")
+    assert {one["name"] for one in read_status(engine)["unsaved"]} == {
+        str(media),
+        str(conf),
+        "rows",
+    }
+    rows = [
+        " ".join(line.split()) for line in refuse(engine.sampan, "backup", "--dry-run").split("\n")
+    ]
+    assert (
+        f"{media} 11GB NO: it has more than 10 GB, and waits for --include or --exclude player"
+        in rows
+    )
+    assert {
+        f"{conf} 4B yes player",
+        f"{conf}/cache no: excluded",
+        "volume rows 0B yes other",
+    } < set(rows)
+    assert "/proc no: part of the system player" in rows
+    assert "NO" not in engine.sampan("backup", "--dry-run", "--include", media).stdout
+
+    assert f"{media}: it has more than 10 GB" in refuse(engine.sampan, "backup")
+    [event] = list_events(engine, since, type="backup")
+    assert (event["Action"], event["Actor"]["Attributes"]["result"]) == (
+        "save-failed",
+        "incomplete",
+    )
+    [unsaved] = read_status(engine)["unsaved"]
+    assert (unsaved["name"], unsaved["users"], unsaved["is_excluded"]) == (
+        str(media),
+        ["player"],
+        False,
+    )
+    assert f"it lacks {media}" in refuse(engine.sampan, "backup", "test")
+
+    engine.remove_containers()
+    for folder in (media, conf):
+        shutil.rmtree(folder)
+    assert f"player: not started, since the data of {media} is missing" in refuse(
+        engine.sampan, "restore"
+    )
+    assert list_states(engine) == {"player": "created", "other": "running"}
+    assert ([path.name for path in conf.iterdir()], media.exists()) == (["ini"], False)
+    write_files(media, {"film": "from elsewhere"})
+    engine.sampan("restore")
+    assert list_states(engine)["player"] == "running"
+    os.truncate(media / "film", 11 * 10**9)
+    assert "./media" in refuse(engine.sampan, "backup", "--exclude", "media")
+    engine.sampan("backup", "--exclude", media)
+    assert [one["Problems"] for one in list_backups(engine)] == [0, 1]
+    assert read_status(engine)["unsaved"][0]["is_excluded"]
+
+
+def test_a_project_or_a_file_comes_back_alone_and_what_gives_way_is_kept(engine, tmp_path):
+    blog, sampan = tmp_path / "blog", engine.sampan
+    write_files(blog, {"data/a.jpg": "picture", "data/.gitkeep": "", "db/rows": "many rows"})
+    compose = write_project(blog, {"web": {**IDLE, "volumes": [".:/app", "./data:/d", "./db:/db"]}})
+    sampan(*compose, "up", "-d")
+    engine.start_idle("other")
+    sampan("backup")
+    saved = describe_files(blog)
+    (blog / "data/a.jpg").unlink()
+    sampan("restore", blog / "data/a.jpg")
+    sampan("restore", "--as", tmp_path / "old/rows", blog / "db/rows")
+    assert (describe_files(blog), (tmp_path / "old/rows").read_text()) == (saved, "many rows")
+
+    engine.remove_containers()
+    (blog / "data/a.jpg").unlink()  # as after `git clone`
+    (blog / "db/rows").write_text("new")
+    assert "no project q" in refuse(sampan, "restore", "--project", "q")
+    assert f"{blog}/db: it has less than half" in refuse(sampan, "restore", "--project", "p")
+    assert ((blog / "data/a.jpg").read_text(), list_states(engine)) == (
+        "picture",
+        {"p-web-1": "created"},
+    )
+    sampan("restore", "--project", "p", "--replace")
+    assert (describe_files(blog), list_states(engine)) == (saved, {"p-web-1": "running"})
+    assert [path.read_text() for path in tmp_path.glob("blog.before-restore-*/db/rows")] == ["new"]
+
+
+def test_data_on_a_disk_of_its_own_is_restored_there(engine, tmp_path):
+    options = ("-o", "type=none", "-o", "o=bind", "-o", f"device={tmp_path}/one/bound")
+    with mounted_disk(tmp_path / "one") as one, mounted_disk(tmp_path / "two", "ext4", 64) as two:
+        write_files(tmp_path, {"one/bound/file": "bound", "two/file": "whole disk"})
+        os.chown(two, 7, 8)
+        engine.docker("volume", "create", *options, "bound")
+        engine.start_idle("app", "-vbound:/one", f"-v{two}:/two")
+        engine.sampan("backup")
+        saved = [describe_files(one), describe_files(two)]
+        tidy(engine)
+    with mounted_disk(one), mounted_disk(two, "ext4", 64):
+        engine.sampan("restore")
+        assert (
+            engine.docker("exec", "app", "cat", "/one/file", "/two/file").stdout
+            == "boundwhole disk"
+        )
+        assert [describe_files(one), describe_files(two)] == saved
+        engine.docker("stop", "-t0", "app")
+    assert f"{one}/bound: it doesn't exist" in refuse(engine.sampan, "backup")  # it isn't mounted
+
+
+def test_a_repository_above_the_data_is_refused(engine, tmp_path):
+    write_files(tmp_path, {"alice/shop/file": "text"})
+    engine.start_idle("app", f"-v{tmp_path}/alice/shop:/shop")
+    for folder in (engine.home, tmp_path / "alice"):
+        assert "can't lie above the data" in refuse(engine.sampan, "backup", "--to", folder)
+        assert not (folder / "keys").exists()
+
+
+def test_a_file_that_restic_leaves_out_makes_the_backup_incomplete(engine, tmp_path):
+    engine.run_script("touch /d/kept /d/skipped", "-vrows:/d")
+    script = '[ $1 != backup ] || set -- "$@" --exclude=skipped; exec /usr/bin/restic "$@"'
+    wrapper = write_script(tmp_path / "bin/restic", script)
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("PATH", f"{wrapper.parent}:{os.environ['PATH']}")
+        engine.restart()
+    said = refuse(engine.sampan, "backup")
+    engine.restart()
+    assert "volume rows: restic has saved 2 of its 3 files and folders" in said
+
+
+def test_a_lasting_fault_costs_neither_the_others_nor_the_last_good_backup(engine, tmp_path):
+    def measure():
+        return sum(path.stat().st_size for path in tmp_path.glob("repository/data/*/*"))
+
+    engine.run_script("echo good > /d/file", "-vdeep:/d")
+    engine.sampan("backup", "--keep", "last=1")
+    [good], before = list_backups(engine), measure()
+    nested = engine.home / "data/volumes/deep/_data"
+    subprocess.run(["bash", "-ec", NEST], cwd=nested, check=True)
+    for number in range(3):
+        engine.run_script(
+            f"echo {number} > /d/n; head -c 3000000 /dev/urandom > /d/big", "-vfine:/d"
+        )
+        assert "volume deep: " in refuse(engine.sampan, "backup")
+    assert [one["Problems"] for one in list_backups(engine)] == [1, 0]
+    assert measure() - before < 4_000_000  # without any restore test
+    engine.sampan("restore", "--as", "copy", "fine")
+    engine.sampan("restore", "--backup", good["ID"], "--as", "old", "deep")
+    assert engine.run_script("cat /c/n /o/file", "-vcopy:/c", "-vold:/o").stdout == "2\ngood\n"
+    remove_tree(next(nested.glob("d*")))
+
+
+def test_a_pause_that_takes_too_long_costs_only_its_project(engine):
+    start_script(engine.docker, "busy", "while sleep 0.02; do echo >> /d/n; done", "-vbusy:/d")
+    engine.run_script("echo text > /d/file", "-vcalm:/d")
+    assert "--max-pause" in refuse(engine.sampan, "backup", "--max-pause", "1ms")
+    assert [one["name"] for one in read_status(engine)["unsaved"]] == ["busy"]
+    tidy(engine)
+    assert "the data of volume busy is missing" in refuse(engine.sampan, "restore")
+    assert engine.run_script("cat /d/file", "-vcalm:/d").stdout == "text\n"
+
+
+def test_a_dump_that_hangs_is_ended(engine):
+    def list_processes():
+        return engine.docker("top", "db").stdout
+
+    engine.start_idle("db", "-vrows:/d", "-l", "org.sampan.backup.dump=sleep 999 | cat")
+    assert "didn't end within 1s" in refuse(engine.sampan, "backup", "--max-dump", "1s")
+    assert ("999" in list_processes(), read_status(engine)["unsaved"]) == (False, [])
+    with closing(engine.http()) as connection:
+        body = json.dumps({"settings": {"max_dump": "1h"}})
+        connection.request("POST", "/backups/save", body, {"Content-Type": "application/json"})
+        eventually((engine.home / "data/backup/work/dump.json").exists)
+    eventually(lambda: "999" not in list_processes())  # its client has left
+    assert read_status(engine)["runs"][-1]["result"] == "cancelled"
+
+
+def test_the_restore_test_notices_a_database_that_is_not_in_its_volume(engine):
+    engine.start_idle("db", "-vwrong:/d", "-l", "org.sampan.backup.dump=echo; cat /rows || true")
+    engine.docker("exec", "db", "sh", "-c", "seq 100 > /rows")
+    engine.sampan("backup")
+    assert "container db: its data is missing" in refuse(engine.sampan, "backup", "test")
+
+
+def test_only_clients_that_ask_get_progress(engine):
+    engine.start_idle("db", "-l", "org.sampan.backup.dump=echo a; sleep 1.2; echo b")
+    for wish in ({"progress": True}, {}):
+        lines = engine.request("POST", "/backups/save", wish)[1].splitlines()
+        assert json.loads(lines[0])["text"].endswith("] Dumping db")
+        assert (b'{"progress":"4B"}' in lines) == bool(wish)
+        assert wish or {next(iter(json.loads(line))) for line in lines} == {"text", "outcome"}
+    assert "backup.restic" in engine.log.read_text()
+
+
+def test_a_backup_during_an_update_has_the_version_that_wrote_its_data(engine, tmp_path):
+    def write(version):
+        script = f"echo {version} > /d/version; while sleep 0.05; do echo >> /d/count; done"
+        labels = {"org.sampan.update.monitor": "3s", "org.sampan.backup.dump": "cat /d/version"}
+        service = {**IDLE, "command": ["sh", "-c", script], "volumes": ["db:/d"], "labels": labels}
+        return write_project(tmp_path, {"db": service}, volumes={"db": {}})
+
+    engine.sampan(*write("old"), "up", "-d")
+    update = threading.Thread(target=engine.sampan, args=(*write("new"), "up", "-d", "--rolling"))
+    update.start()
+    version = Path(engine.home, "data/volumes/p_db/_data/version")
+    eventually(lambda: version.exists() and version.read_text() == "new\n")
+    assert "Paused project p" in engine.sampan("backup").stdout
+    update.join()
+    tidy(engine)
+    engine.sampan("restore")
+    assert list_states(engine) == {"p-db-1": "running"}
+    assert engine.inspect("p-db-1")["Config"]["Cmd"][2].startswith("echo new")
+    assert engine.sampan("restore", "--dump", "p-db-1").stdout == "new\n"
+
+
+def test_what_does_not_fit_is_refused_before_it_empties_the_trash(tmp_path):
+    with engine_on_small_disk(size_mib=400) as engine:
+        engine.run_script(
+            "head -c 90000000 /dev/zero > /d/big; touch /o/file", "-vbig:/d", "-voops:/o"
+        )
+        engine.sampan("backup", "--to", *make_repository(tmp_path))
+        engine.docker("volume", "rm", "oops")
+        for words in (("backup", "test"), ("restore", "--replace", "big")):
+            assert "without emptying the trash" in refuse(engine.sampan, *words)
+        engine.sampan("undo")
+        assert list_volumes(engine) == {"big", "oops"}

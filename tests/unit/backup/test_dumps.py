@@ -1,0 +1,40 @@
+"""The presets find the usual images' passwords, and never make one an argument."""
+
+import subprocess
+
+import pytest
+
+from programs import write_script
+from sampan.backup.dumps import render_command
+
+SECRET = "s$e `c'r\"et\\"
+TOLD = 'echo "$*"; printf %s "$MYSQL_PWD$PGPASSWORD"; cat'
+CASES = [
+    ("mysql", "MYSQL_ROOT_PASSWORD", {}, "--user=root"),
+    ("mysql", "MYSQL_PASSWORD", {"MYSQL_RANDOM_ROOT_PASSWORD": "1", "MYSQL_USER": "a"}, "--user=a"),
+    ("mariadb", "MARIADB_ROOT_PASSWORD", {"MARIADB_RANDOM_ROOT_PASSWORD": ""}, "--user=root"),
+    ("postgres", "POSTGRES_PASSWORD", {"POSTGRES_USER": "ann"}, "--username=ann"),
+    (
+        "postgres",
+        "POSTGRESQL_POSTGRES_PASSWORD",
+        {"POSTGRESQL_USERNAME": "a"},
+        "--username=postgres",
+    ),
+    ("mongodb", "MONGO_INITDB_ROOT_PASSWORD", {"MONGO_INITDB_ROOT_USERNAME": "a"}, "--username=a"),
+    ("mongodb", "MONGODB_ROOT_PASSWORD", {}, "--username=root"),
+]
+
+
+@pytest.mark.parametrize(("preset", "name", "others", "argument"), CASES)
+def test_a_password_is_passed_on_unseen(tmp_path, preset, name, others, argument):
+    for program in ("mariadb-dump", "pg_dumpall", "mongodump"):
+        write_script(tmp_path / program, TOLD)
+    (tmp_path / "secret").write_text(f"{SECRET}\n")
+    for given in ({name: SECRET}, {f"{name}_FILE": str(tmp_path / "secret")}):
+        variables = {"PATH": f"{tmp_path}:/usr/bin:/bin", **others, **given}
+        told = subprocess.check_output(
+            ["sh", "-c", render_command(preset)], env=variables, input=b""
+        )
+        arguments, password = told.decode().splitlines()
+        assert (argument in arguments.split(), "password" in arguments) == (True, False)
+        assert password == SECRET

@@ -1,0 +1,119 @@
+"""The data that a backup saves, and the reasons for leaving some out."""
+
+import os
+
+import pytest
+
+from sampan.engine.backups.model import BackupSettings
+from sampan.engine.backups.sources import PROJECT, DataUser, EngineData, is_of_system, list_sources
+from sampan.engine.definitions.model import ResolvedMount
+from sampan.wire.volumes import VolumeView
+
+EXCLUDE = "org.sampan.backup.exclude"
+
+
+def use(name, *sources, labels=None, **facts):
+    """Return a container that mounts the paths, and the volumes of the other names, below /in."""
+    mounts = [
+        ResolvedMount(Type="volume", Name=one, Source=f"/data/{one}", Destination=f"/in/{one}")
+        if isinstance(one, str)
+        else ResolvedMount(Type="bind", Source=str(one), Destination=f"/in/{one.name}")
+        for one in sources
+    ]
+    return DataUser(name, labels or {}, mounts, **facts)
+
+
+@pytest.fixture
+def judge(tmp_path):
+    """Return by name why each source isn't saved, or else the paths in it that are excluded."""
+
+    def judge(*users, volumes=(), **settings):
+        views = [VolumeView(Mountpoint=str(tmp_path / "disk/root"), **one) for one in volumes]
+        engine = EngineData(str(tmp_path / "disk/root"), views, list(users))
+        return {
+            one.name.removeprefix(f"{tmp_path}/"): one.left_out
+            or one.lack
+            or [os.path.relpath(path, one.path) for path in one.excluded]
+            for one in list_sources(engine, BackupSettings(**settings))
+        }
+
+    for name in ("disk/root", "disk/appdata", "media/films", "shop/conf"):
+        (tmp_path / name).mkdir(parents=True)
+    return judge
+
+
+@pytest.mark.parametrize(
+    "path", ["/", "/etc", "/etc/localtime", "/proc/1", "/run/x", "/usr/lib/x", "/srv/gone.sock"]
+)
+def test_system_paths_are_known(path):
+    assert is_of_system(path)
+
+
+@pytest.mark.parametrize(
+    "path",
+    ["/etc/nginx", "/run/media/ann/disk", "/var/lib/app", "/usr/local/x", "/library", "/srv"],
+)
+def test_data_near_them_is_not_taken_for_them(path):
+    assert not is_of_system(path)
+
+
+def test_a_project_has_the_files_that_it_names(judge, tmp_path):
+    shop = tmp_path / "shop"
+    for name in (".env", "app.env", "unnamed", "../common.env"):
+        (shop / name).touch()
+    (shop / "compose.yaml").write_text("env_file: [./app.env, ../common.env]\ncommand: /bin/sh")
+    labels = {
+        f"{PROJECT}.working_dir": str(shop),
+        f"{PROJECT}.config_files": f"{shop}/compose.yaml",
+    }
+    found = judge(use("web", shop / "conf", labels=labels))
+    assert list(found) == [
+        "common.env",
+        "shop/.env",
+        "shop/app.env",
+        "shop/compose.yaml",
+        "shop/conf",
+    ]
+
+
+def test_a_label_excludes_nothing_that_another_container_needs(judge, tmp_path):
+    media = tmp_path / "media"
+    player = use("player", media, labels={EXCLUDE: "/in/media/"})
+    assert judge(player) == judge(use("by host", media, labels={EXCLUDE: str(media)}))
+    assert judge(player) == {"media": "excluded"}
+    assert judge(player, use("editor", media / "films")) == {"media": "excluded", "media/films": []}
+    browser = use("browser", media, labels={EXCLUDE: "/in/media/films"})
+    assert judge(browser) == {"media": ["films"]}
+    assert judge(browser, use("editor", media / "films"))["media"] == []
+
+
+def test_volumes_elsewhere_are_saved_or_named(judge, tmp_path):
+    volumes = [
+        {"Name": "bound", "Options": {"type": "none", "o": "bind", "device": f"{tmp_path}/media"}},
+        {"Name": "far", "Options": {"type": "nfs", "device": ":/export"}},
+        {"Name": "memory", "Options": {"type": "tmpfs", "device": "tmpfs"}},
+        {"Name": "off", "Labels": {"org.sampan.backup": "No"}},
+        {"Name": "passing", "Labels": {"com.docker.volume.anonymous": ""}},
+    ]
+    found = judge(use("once", "passing", is_passing=True), volumes=volumes)
+    assert found == {"far": "it lies on :/export", "off": "excluded", "media": []}
+    assert judge(volumes=volumes[1:2], exclude=["far"]) == {"far": "excluded"}
+
+
+def test_a_folder_above_the_data_root_is_saved_without_it(judge, tmp_path):
+    browser, volumes = use("browser", tmp_path / "disk"), [{"Name": "rows"}]
+    found = judge(browser)
+    assert (found["disk/appdata"], found["disk/root"]) == ([], "part of the system")
+    assert judge(browser, volumes=volumes, exclude=[f"{tmp_path}/disk"])["rows"] == []
+
+
+def test_a_repository_among_the_data_excludes_only_its_own_files(judge, tmp_path):
+    found = judge(
+        use("web", tmp_path / "shop/conf", tmp_path / "shop"), repository=f"{tmp_path}/shop"
+    )
+    assert (found["shop/conf"], found["shop"][:2]) == ([], ["config", "data"])
+
+
+def test_a_missing_path_is_lacking_only_if_it_was_in_use(judge, tmp_path):
+    assert judge(use("ran", tmp_path / "gone")) == {"gone": "it doesn't exist"}
+    assert judge(use("new", tmp_path / "gone", has_run=False)) == {"gone": "doesn't exist"}
