@@ -25,31 +25,34 @@ from sampan.wire.stdcopy import Demultiplexer, Stream
 _NOTE = "dump.json"
 _ROUNDS = 20  # of ending a dump's last descendants, before its first process
 
-# `get` prints the first of the variables that is set, or the file that NAME_FILE names. The names
-# are those of the official images and of Bitnami's. No password may become an argument.
-_READ = (
-    'get() { for name; do printenv "$name" | grep . && return; '
-    'file=$(printenv "${name}_FILE") && cat "$file" && return; done; return 1; }; '
-)
-_MYSQL = (
-    "user=root; if get MARIADB_RANDOM_ROOT_PASSWORD MYSQL_RANDOM_ROOT_PASSWORD >/dev/null; then "
-    'user=$(get MARIADB_USER MYSQL_USER) || { echo "the root password is random, and MYSQL_USER '
-    'is not set" >&2; exit 1; }; MYSQL_PWD=$(get MARIADB_PASSWORD MYSQL_PASSWORD); '
-    "set -- --no-tablespaces; else MYSQL_PWD=$(get MARIADB_ROOT_PASSWORD MYSQL_ROOT_PASSWORD); fi; "
-    'export MYSQL_PWD; exec "$(command -v mariadb-dump || echo mysqldump)" '
-    '--user="$user" --all-databases --single-transaction --routines --events "$@"'
-)
-_POSTGRES = (
-    "user=postgres; PGPASSWORD=$(get POSTGRESQL_POSTGRES_PASSWORD) || { "
-    "user=$(get POSTGRES_USER POSTGRESQL_USERNAME || echo postgres); "
-    "PGPASSWORD=$(get POSTGRES_PASSWORD POSTGRESQL_PASSWORD); }; "
-    'export PGPASSWORD; exec pg_dumpall --username="$user"'
-)
-_MONGODB = (  # with a user and no password, mongodump reads it from its input
-    "if password=$(get MONGO_INITDB_ROOT_PASSWORD MONGODB_ROOT_PASSWORD); then "
-    'set -- --username="$(get MONGO_INITDB_ROOT_USERNAME MONGODB_ROOT_USER || echo root)" '
-    '--authenticationDatabase=admin; fi; exec mongodump --archive "$@" <<END\n$password\nEND'
-)
+# `get` sets `value` to the first of the variables that is set, or to the file that NAME_FILE names.
+# The names are those of the official images and of Bitnami's. No password may become an argument.
+_READ = r"""get() {
+  for name; do
+    eval "value=\$$name file=\$${name}_FILE"
+    [ -n "$value" ] || [ -z "$file" ] || value=$(cat "$file")
+    [ -z "$value" ] || return 0
+  done
+  return 1
+}"""
+_MYSQL = """
+if get MARIADB_RANDOM_ROOT_PASSWORD MYSQL_RANDOM_ROOT_PASSWORD; then
+  get MARIADB_USER MYSQL_USER || { echo root has a random password: set MYSQL_USER >&2; exit 1; }
+  set -- --user="$value" --no-tablespaces; get MARIADB_PASSWORD MYSQL_PASSWORD
+else set -- --user=root; get MARIADB_ROOT_PASSWORD MYSQL_ROOT_PASSWORD; fi
+MYSQL_PWD=$value exec "$(command -v mariadb-dump || echo mysqldump)" "$@" \
+  --all-databases --single-transaction --routines --events"""
+_POSTGRES = """
+get POSTGRESQL_POSTGRES_PASSWORD && user= || {
+  get POSTGRES_USER POSTGRESQL_USERNAME; user=$value; get POSTGRES_PASSWORD POSTGRESQL_PASSWORD; }
+PGPASSWORD=$value exec pg_dumpall --username="${user:-postgres}" """
+_MONGODB = """
+get MONGO_INITDB_ROOT_USERNAME MONGODB_ROOT_USER; user=${value:-root}
+get MONGO_INITDB_ROOT_PASSWORD MONGODB_ROOT_PASSWORD &&
+  set -- --username="$user" --authenticationDatabase=admin
+exec mongodump --archive "$@" <<END  # with a user but no password, it reads one
+$value
+END"""
 _SQLITE = "exec sqlite3 -readonly -bail -cmd '.timeout 60000' {} .dump"
 PRESETS = {"mysql": _MYSQL, "mariadb": _MYSQL, "postgres": _POSTGRES, "mongodb": _MONGODB}
 

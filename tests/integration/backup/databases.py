@@ -18,9 +18,11 @@ exec postgres -D /pg -k /tmp -c shared_buffers=4MB -c jit=off -c max_wal_size=4M
 """
 MARIADB = """
 set -- --no-defaults --datadir=/maria --innodb-log-file-size=4M --innodb-buffer-pool-size=8M
+set -- "$@" --innodb-temp-data-file-path=ibtmp1:3M:autoextend --innodb-undo-tablespaces=0
 if [ ! -e /maria/shop ]; then
   mariadb-install-db "$@" --force --skip-test-db --skip-name-resolve --basedir=/usr >/dev/null
-  echo "flush privileges; create database shop;
+  echo "flush privileges;
+    create database shop;
     alter user root@localhost identified by '$RANDOM$RANDOM';
     grant all on shop.* to $MARIADB_USER@localhost identified by '$MARIADB_PASSWORD';
     " | mariadbd "$@" --bootstrap
