@@ -91,14 +91,14 @@ def check_kills(engine, folder, rounds):
         words, victim = random.choice(jobs), random.choice(["job", "daemon"])
         client = shop.start(*words)
         time.sleep(random.uniform(0, times[words]))
-        was_paused = (shop.home / "paused.json").exists()
+        was_paused = shop.is_frozen()
         if victim == "daemon":
             engine.restart()
         else:
             with suppress(AssertionError, OSError):  # it has ended
                 os.kill(shop.find_job(), signal.SIGKILL)
         client.join()
-        wait_until(lambda: shop.show_status() == "running", "it stays paused")
+        wait_until(lambda: not shop.is_frozen(), "it stays paused")
         shop.check_counting()
         wait_until(lambda: not (shop.home / "work").exists(), "the job's folder stays")
         assert (engine.home / "data/volumes/copy/_data/hard").read_text() == "text\n"

@@ -8,7 +8,7 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from sampan.backup import placing
-from sampan.backup.model import BackupIndex, SavedTree
+from sampan.backup.model import BackupIndex, SavedTree, select_outermost
 from sampan.backup.output import send
 from sampan.backup.parents import make_parents, note_parents
 from sampan.backup.scanning import scan_tree
@@ -44,12 +44,16 @@ class FileRestorer:
             for tree, place in zip(wanted, places, strict=True):
                 with session.attempt(tree.title):
                     self._put(tree, place)
-        self.verdicts |= {
-            one.path: not (one.flaw or one.title in session.problems) for one in trees
-        }
-        rest = [one for one in trees if one not in wanted or one.title in session.problems]
+        failed = [one for one in trees if one.title in session.problems]
+        self.verdicts |= {one.path: not (one.flaw or one in failed) for one in trees}
+        rest = [one for one in trees if one not in wanted or one in failed]
         if inner := [tree.narrow(one) for tree in rest for one in tree.inner]:
             self.restore_trees(select_outermost(inner))
+
+    def check_replaceable(self) -> None:
+        """Raise Conflict if a tree is in use, so that a project isn't replaced in part."""
+        for tree in self._index.trees:
+            self._check_idle(self._locate(tree))
 
     def _is_wanted(self, tree: SavedTree) -> bool:
         """Return whether to restore the tree. Raises Conflict if it is kept but lacks its data."""
@@ -57,9 +61,8 @@ class FileRestorer:
         if not target.exists():
             return True
         if not self._request.replace and not (target / placing.UNFINISHED).exists():
-            here = scan_tree(
-                str(target), tree.list_excluded(target) + placing.list_own_entries(target)
-            )
+            ignored = tree.list_excluded(target) + placing.list_own_entries(target)
+            here = scan_tree(str(target), ignored)
             is_less = 2 * here.entries < tree.entries or 2 * here.size_bytes < tree.size_bytes
             if here.has_data and is_less and target.is_dir() and not tree.engine_file:
                 raise Conflict("it has less than half of the backup's data: use --replace")
@@ -102,9 +105,8 @@ class FileRestorer:
         target, index = self._locate(tree), self._index
         if tree.volume:
             known = [one for one in index.definitions.Volumes if one.Name == tree.volume]
-            self._session.create(
-                EngineDefinitions(Volumes=known or [VolumeCreate(Name=tree.volume)])
-            )
+            volumes = known or [VolumeCreate(Name=tree.volume)]
+            self._session.create(EngineDefinitions(Volumes=volumes))
         elif index.version == 1:  # restic has restored the parents, unless the tree was cloned
             root = place.parents[tree.stored.count("/") - 1]
             note_parents(index.parents, str(target.parent), root)
@@ -136,13 +138,14 @@ class FileRestorer:
     def restore_target(self) -> None:
         """Restore the request's `VOLUME`, `VOLUME:FILE` or `/PATH`. Raises NotFound, Conflict."""
         request = self._request
-        whole, parts = self._find_target()
-        tree = replace(whole, inner=[])
-        if request.rename and tree.volume:  # a copy belongs to no project
-            tree.volume = request.rename
-        elif request.rename:
-            tree.path, tree.stored, parts = request.rename, "/".join([tree.stored, *parts]), []
-            tree = replace(tree, entries=0, size_bytes=0, disk_bytes=0) if parts else tree
+        tree, parts = self._find_target()
+        part = (
+            tree.narrow(SavedTree(path="/".join([tree.path, *parts]), stored="")) if parts else tree
+        )
+        if request.rename.startswith("/"):
+            tree, parts = replace(part, path=request.rename, volume="", engine_file=""), []
+        elif request.rename:  # a copy belongs to no project
+            tree = replace(tree, volume=request.rename)
         target = self._locate(tree).joinpath(*parts)
         has_data = os.path.lexists(target) and (parts or scan_tree(str(target)).has_data)
         if has_data and not request.replace:
@@ -151,8 +154,7 @@ class FileRestorer:
         if not parts:
             self._put(tree, *placing.fetch_trees(self._session, [(tree, target)]))
             return
-        part = tree.narrow(SavedTree(path="/".join([tree.path, *parts]), stored=""))
-        [place] = placing.fetch_trees(self._session, [(part, target.parent)])
+        [place] = placing.fetch_trees(self._session, [(part, target)])
         root = self._prepare(tree, fetched := place.parents[len(parts) - 1])
         if not root.exists():
             fetched.rename(root)
@@ -181,14 +183,3 @@ class FileRestorer:
             hint = "name a volume, a bind mount or a path in one, or a project with --project"
             raise NotFound(f"the backup has no files of {target}", hint=hint)
         return tree, parts
-
-
-def select_outermost(trees: list[SavedTree]) -> list[SavedTree]:
-    """Return the trees that lie in no other, each with the others in it as `inner`."""
-    outer: list[SavedTree] = []
-    for tree in sorted(trees, key=lambda one: one.path):
-        if above := next((one for one in outer if one.holds(tree.path)), None):
-            above.inner.append(tree)
-        else:
-            outer.append(replace(tree, inner=[]))
-    return outer

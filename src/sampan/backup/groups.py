@@ -1,9 +1,8 @@
 """Plan a backup: measure its sources, and group them by what must be saved as of one moment."""
 
 import os
-from pathlib import Path
 
-from sampan.backup.model import BackupIndex, SavedGroup, SavedTree
+from sampan.backup.model import BackupIndex, SavedGroup, SavedTree, select_outermost
 from sampan.backup.parents import note_parents
 from sampan.backup.scanning import rescan
 from sampan.engine.backups.model import ENGINE_FILES
@@ -29,23 +28,15 @@ def measure_source(source: DataSource, *, is_whole: bool = False) -> SavedTree:
 
 def plan_index(engine: EngineData, sources: list[DataSource]) -> BackupIndex:
     """Return an index with the trees and groups of a backup, still without snapshots."""
-    index, outer = BackupIndex(version=2, groups=[]), dict[str, SavedTree]()
-    for source in sorted(sources, key=lambda one: one.path):
+    index, trees = BackupIndex(version=2, groups=[]), []
+    for source in sources:
         index.aliases |= dict.fromkeys(source.names, source.path)
-        if source.left_out or source.lack:
-            continue
-        tree = measure_source(source)
-        if source.lack:
-            continue
-        for name in () if source.volume else source.names:
-            if not is_within(name, [engine.data_root]):
+        tree = None if source.left_out or source.lack else measure_source(source)
+        if tree and not source.lack:
+            trees.append(tree)
+            for name in (one for one in source.names if not is_within(one, [engine.data_root])):
                 note_parents(index.parents, name)
-        above = [outer[str(one)] for one in Path(tree.path).parents if str(one) in outer]
-        if above:
-            above[0].inner.append(tree)
-        else:
-            outer[tree.path] = tree
-    index.groups = [SavedGroup(name=tree.title, trees=[tree]) for tree in outer.values()]
+    index.groups = [SavedGroup(name="", trees=select_outermost(trees))]
     index.groups = _join_groups(index, engine)
     paths = {name: os.path.realpath(f"{engine.data_root}/{name}") for name in ENGINE_FILES}
     own = [SavedTree(path=path, stored=path, engine_file=name) for name, path in paths.items()]

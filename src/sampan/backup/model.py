@@ -5,6 +5,7 @@ it is the commit point, and a later backup removes the snapshots that no index n
 """
 
 from msgspec import Raw, Struct
+from msgspec.structs import replace
 
 from sampan.engine.backups.model import BackupSettings
 from sampan.engine.backups.sources import is_within
@@ -42,7 +43,8 @@ class SavedTree(Struct, kw_only=True, omit_defaults=True, eq=False):
         return [f"{root}{end}" for end in self.excluded]
 
     def holds(self, path: str) -> bool:
-        return is_within(path, [self.path]) and not is_within(path, self.list_excluded(self.path))
+        is_inside = f"{path}/".startswith(f"{self.path}/")
+        return is_inside and not is_within(path, self.list_excluded(self.path))
 
     def narrow(self, part: "SavedTree") -> "SavedTree":
         """Return a part of this tree as a tree that can be restored alone."""
@@ -103,3 +105,14 @@ class BackupIndex(Struct, kw_only=True):
     def find_tree(self, source: str) -> SavedTree | None:
         """Return the tree that holds a mount's source."""
         return next((tree for tree in self.trees if tree.holds(self.resolve(source))), None)
+
+
+def select_outermost(trees: list[SavedTree]) -> list[SavedTree]:
+    """Return the trees that lie in no other, each with the others in it as `inner`."""
+    outer: list[SavedTree] = []
+    for tree in sorted(trees, key=lambda one: one.path):
+        if above := next((one for one in outer if one.holds(tree.path)), None):
+            above.inner.append(tree)
+        else:
+            outer.append(replace(tree, inner=[]))
+    return outer

@@ -9,8 +9,8 @@ import time
 
 from msgspec.structs import replace
 
-from sampan.backup.files import FileRestorer, select_outermost
-from sampan.backup.model import BackupIndex
+from sampan.backup.files import FileRestorer
+from sampan.backup.model import BackupIndex, select_outermost
 from sampan.backup.output import send
 from sampan.backup.parents import make_parents
 from sampan.backup.scanning import scan_tree
@@ -63,6 +63,8 @@ class EngineRestorer:
     def __init__(self, session: BackupSession, index: BackupIndex, request: BackupRequest) -> None:
         self._session, self._index, self._wanted = session, index, index.definitions
         self._files = FileRestorer(session, index, request)
+        if request.replace:
+            self._files.check_replaceable()
 
     def restore(self) -> None:
         """Restore all that the engine lacks, and start the containers that were running."""

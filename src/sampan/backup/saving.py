@@ -69,7 +69,7 @@ class BackupWriter:
         dumps = {name: one[BACKUP_DUMP] for name, one in labels.items() if one.get(BACKUP_DUMP)}
         dumps = {name: label for name, label in dumps.items() if self._containers[name].Running}
         known = {one.facts.get("image", ""): one.short_id for one in self._earlier}
-        self._steps.total = len(dumps) + 1 + len(self._list_images().keys() - known.keys())
+        self._steps.total = len(dumps) + 2 + len(self._list_images().keys() - known.keys())
         self._restic.unlock()
         for name, label in dumps.items():
             with session.attempt(f"the dump of {name}"):
@@ -137,7 +137,7 @@ class BackupWriter:
                 except (SampanError, OSError) as error:
                     for tree in trees:
                         tree.flaw = explain(error)
-            group.trees = [tree for tree in group.trees if tree.entries]
+            group.trees = [tree for tree in group.trees if tree.entries and tree.snapshot]
 
     def _read_again(
         self, trees: list[SavedTree], due: list[SavedTree], options: list[str], watch: Watch
@@ -173,10 +173,8 @@ class BackupWriter:
 
     def _clone(self, group: SavedGroup) -> list[SavedTree]:
         """Replace all trees that are written to by clones, if that is possible; return them."""
-        work, written = (
-            self._session.work,
-            [one for one in group.trees if one.path in self._written],
-        )
+        work = self._session.work
+        written = [one for one in group.trees if one.path in self._written]
         if not written or not all(_can_clone(tree, work) for tree in written):
             return []
         clones = [work / _hash(tree.path) for tree in written]
@@ -227,8 +225,10 @@ class BackupWriter:
             else:
                 saved.append(source.name)
         present = {one.Name for one in engine.volumes} | {tree.volume for tree in index.trees}
+        networks = [*self._definitions.Networks, *self._session.export().Networks]
         index.definitions = replace(
             self._definitions,
+            Networks=list({one.Name: one for one in networks}.values()),  # updates may add some
             Volumes=[one for one in self._definitions.Volumes if one.Name in present],
             Containers=list(self._containers.values()),
         )
@@ -260,15 +260,9 @@ class BackupWriter:
 
     def _forget(self) -> None:
         """Remove this engine's expired backups and unused snapshots, and free their space."""
-        keep = self._session.settings.keep
-        has_room = len(retention.select_backups(self._own)) < retention.parse_keep(keep).get(
-            "last", 0
-        )
-        if has_room and not retention.list_expired(self._own, keep):
-            return
+        self._steps.begin("Removing expired backups")
         own = self._select_own(self._restic.list_snapshots())
-        if expired := retention.list_expired(own, keep):
-            self._steps.begin("Removing old backups")
+        if expired := retention.list_expired(own, self._session.settings.keep):
             self._restic.unlock()
             self._restic.run("forget", "--prune", *(one.id for one in expired))
 

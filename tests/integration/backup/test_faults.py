@@ -137,6 +137,7 @@ def test_a_project_or_a_file_comes_back_alone_and_what_gives_way_is_kept(engine,
     sampan("restore", "--as", tmp_path / "old/rows", blog / "db/rows")
     assert (describe_files(blog), (tmp_path / "old/rows").read_text()) == (saved, "many rows")
 
+    assert "in use by" in refuse(sampan, "restore", "--project", "p", "--replace")
     engine.remove_containers()
     (blog / "data/a.jpg").unlink()  # as after `git clone`
     (blog / "db/rows").write_text("new")
@@ -209,6 +210,8 @@ def test_a_lasting_fault_costs_neither_the_others_nor_the_last_good_backup(engin
     assert [one["Problems"] for one in list_backups(engine)] == [1, 0]
     assert measure() - before < 4_000_000  # without any restore test
     engine.sampan("restore", "--as", "copy", "fine")
+    engine.sampan("restore", "--as", tmp_path / "n", "fine:n")
+    assert (tmp_path / "n").read_text() == "2\n"
     engine.sampan("restore", "--backup", good["ID"], "--as", "old", "deep")
     assert engine.run_script("cat /c/n /o/file", "-vcopy:/c", "-vold:/o").stdout == "2\ngood\n"
     remove_tree(next(nested.glob("d*")))

@@ -60,6 +60,7 @@ class BackupCoverage(Collaborator, kw_only=True):
             [view(one) for one in volumes if BACKUP_TRIAL not in one.labels],
             [one for one in users if BACKUP_TRIAL not in one.labels]
             + list(map(_describe_job, jobs)),
+            str(self.results.paths.exec_root),
         )
 
     async def describe(self) -> BackupStatus:

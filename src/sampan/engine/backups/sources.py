@@ -8,6 +8,7 @@ Paths are compared after their links are resolved. The functions block, but walk
 import os
 import re
 from collections.abc import Iterable, Iterator, Mapping
+from contextlib import suppress
 from pathlib import Path
 
 from msgspec import Struct
@@ -56,6 +57,7 @@ class EngineData(Struct, frozen=True):
     data_root: str
     volumes: list[VolumeView]
     users: list[DataUser]
+    exec_root: str = "/run/sampan"
 
 
 class DataSource(Struct, kw_only=True):
@@ -135,6 +137,7 @@ def list_sources(engine: EngineData, settings: BackupSettings) -> list[DataSourc
 class _SourceFinder:
     def __init__(self, engine: EngineData, settings: BackupSettings) -> None:
         self._root, self._settings = os.path.realpath(engine.data_root), settings
+        self._barred = [self._root, os.path.realpath(engine.exec_root), *KERNEL_TREES]
         self._paths: dict[str, DataSource] = {}
         self._volumes: dict[str, DataSource] = {}
         self._labelled: set[str] = set()  # the paths that containers' labels exclude
@@ -202,7 +205,9 @@ class _SourceFinder:
         for label in ("config_files", "environment_file"):
             for file in map(Path, labels.get(f"{PROJECT}.{label}", "").split(",")):
                 if file not in self._words and file.is_absolute() and os.path.isfile(file):
-                    words = {".env", *_WORD.findall(file.read_text(errors="replace"))}
+                    words = {".env"}
+                    with suppress(OSError):  # the backup reports that it can't read the file
+                        words |= set(_WORD.findall(file.read_text(errors="replace")))
                     named = {  # other absolute paths are those in the containers
                         os.path.normpath(folder / word)
                         for word in words
@@ -225,8 +230,7 @@ class _SourceFinder:
             source.is_wanted |= is_included
             source.is_expected |= is_included
             is_insisted = is_included and (os.path.isdir(path) or os.path.isfile(path))
-            is_barred = is_within(path, [self._root, *KERNEL_TREES])
-            if is_barred or (is_of_system(path) and not is_insisted):
+            if is_within(path, self._barred) or (is_of_system(path) and not is_insisted):
                 source.left_out = OF_SYSTEM
             elif source.is_wanted and is_within(self._root, [path]):
                 source.left_out = "holds the data root, so its other entries are saved one by one"
