@@ -145,12 +145,10 @@ class EngineRestorer:
     def _find_missing(self, mounts: list[ResolvedMount]) -> str:
         """Return the title of the first mount that lacks its data; "" if none does."""
         folders = {one.Name: find_folder(one.DriverOpts) for one in self._wanted.Volumes}
+        problems = self._session.problems | self._index.problems
         for mount in mounts:
-            if mount.Type == "volume" and folders.get(mount.Name, "") == "":
-                if (
-                    title := f"volume {mount.Name}"
-                ) in self._session.problems | self._index.problems:
-                    return title
+            if f"volume {mount.Name}" in problems and folders.get(mount.Name, "") == "":
+                return f"volume {mount.Name}"
             source = mount.Source if mount.Type == "bind" else folders.get(mount.Name)
             if source and not self._has_data(source):
                 return source

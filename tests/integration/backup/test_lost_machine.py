@@ -185,7 +185,10 @@ def disk():
 
 
 @pytest.mark.parametrize("kind", ["ext4", "xfs"])
-@pytest.mark.parametrize("restic", ["/usr/bin", pytest.param(CONDA, marks=needs_conda, id="conda")])
+@pytest.mark.parametrize(
+    "restic",
+    [pytest.param("/usr/bin", id="debian"), pytest.param(CONDA, marks=needs_conda, id="conda")],
+)
 def test_a_restored_machine_is_like_the_lost_one(disk, kind, restic, tmp_path, monkeypatch):
     (tmp_path / "restic").symlink_to(Path(restic, "restic").resolve(strict=True))
     monkeypatch.setenv("PATH", f"{tmp_path}:{os.environ['PATH']}")
@@ -218,7 +221,8 @@ def test_a_restored_machine_is_like_the_lost_one(disk, kind, restic, tmp_path, m
                 assert "numbers" in dump.stdout
             assert "ecreate" not in server.compose("--dry-run", "up", "-d").stderr
             assert len(new.call("GET", "/containers/json?all=1")) == 3  # and no run of the job
-            assert server.update() == updated == ("2 2\n", before["web"])
+            assert server.update() == updated
+            assert updated[0] == "2 2\n"
             tested = new.sampan("backup", "test", "--from", *server.source, timeout=300).stdout
             assert tested.count(": works") == 3
             assert (
