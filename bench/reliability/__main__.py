@@ -12,6 +12,7 @@ from bench.reliability.history import measure_history
 from bench.reliability.hub_load import hub_load
 from bench.reliability.kills import kills
 from bench.reliability.masses import masses
+from bench.reliability.nights import nights
 from bench.reliability.power_cut import cuts
 from bench.reliability.prunes import prune_on_small_disk
 from bench.reliability.stalled_engine import stall_engine
@@ -28,6 +29,7 @@ ROUNDS = {
     "hub": lambda asked: hub_load(asked.clients, asked.minutes * 60, asked.seed),
     "stalls": lambda asked: stall_engine(asked.stalled, kinds=asked.kind),
     "hub-stalls": lambda asked: stall_hub(asked.stalled, kinds=asked.kind),
+    "nights": lambda asked: nights(asked.faults, asked.seed),
     "undo": lambda asked: kill_undoing(asked.undos, asked.seed),
     "prunes": lambda asked: prune_on_small_disk(asked.prunes, asked.seed),
     "history": lambda asked: measure_history(asked.builds, buildx=asked.buildx),
@@ -42,6 +44,7 @@ parser.add_argument("--undos", type=int, default=50, help="kills in removals and
 parser.add_argument("--prunes", type=int, default=60, help="kills in prunes and late undos")
 parser.add_argument("--builds", type=int, default=10_000, help="for `history`")
 parser.add_argument("--buildx", action="store_true", help="make those builds with buildx")
+parser.add_argument("--faults", type=int, default=200, help="of containers, updates, jobs, backups")
 parser.add_argument("--load", type=int, default=20, help="containers while it is killed")
 parser.add_argument("--fills", type=int, default=20, help="of the disk")
 parser.add_argument("--cuts", type=int, default=50, help="of the power")

@@ -22,6 +22,10 @@ logout | registry.login:LOGOUT | - | Log out from a registry
 search | registry.search:SEARCH | - | Search a registry for images
 version | system.version:VERSION | - | Show the version of client and engine
 info | system.info:INFO | - | Display system-wide information
+alerts add | recorder.alerts:ADD | - | Send alerts to a URL
+alerts ls | recorder.alerts:LS | - | List the receivers of alerts
+alerts rm | recorder.alerts:RM | - | Remove receivers of alerts
+alerts test | recorder.alerts:TEST | - | Send a test message to the receivers
 attach | containers.attach:ATTACH | running - | \
     Attach the terminal's input and output to a running container
 backup | backups:BACKUP | - | Back up volumes and projects, now and on a schedule
@@ -63,6 +67,7 @@ setup | setup:SETUP | - | Check what this machine needs to run an engine, and in
 start | containers.start:START | stopped | Start one or more stopped containers
 stats | containers.stats:STATS | running | \
     Display a live stream of container(s) resource usage statistics
+status | recorder.status:STATUS | - | Show what is wrong now, and what happened in the last day
 stop | containers.lifecycle:STOP | running | Stop one or more running containers
 tag | images.tags:TAG | image image - | Create a tag TARGET_IMAGE that refers to SOURCE_IMAGE
 top | containers.tree:TOP | running - | Display the running processes of a container
@@ -74,6 +79,7 @@ updates | updates:UPDATES | - | List the automatic image updates, and why they w
 updates hook | updates:HOOK | - | Print the address and secret for a hub's webhook
 wait | containers.lifecycle:WAIT | container | \
     Block until containers stop, then print their exit codes
+why | recorder.status:WHY | container - | Tell what happened to a container or service, and why
 container inspect | inspect:INSPECT_CONTAINER | container | \
     Display detailed information on one or more containers
 container prune | prune:CONTAINERS | - | Remove all stopped containers
@@ -274,6 +280,7 @@ ALIASES = {
 MOST_WORDS = 4  # of a spelling
 
 GROUPS = {
+    "alerts": "Manage where alerts are sent",
     "backup": "Back up volumes and projects",
     "builder": "Manage builds",
     "buildx": "Build with BuildKit",

@@ -196,8 +196,14 @@ class ContainerWiring:
         eraser = Eraser(
             **shared, hub=self._hub, rootfs=rootfs, volumes=parts.volumes, trash=core.trash
         )
+        logs = LogReading(**shared, journal=JournalReader())
         exits = ExitHandler(
-            **shared, resources=resources, restarts=restarts, eraser=eraser, probes=self.health
+            **shared,
+            resources=resources,
+            restarts=restarts,
+            eraser=eraser,
+            probes=self.health,
+            logs=logs,
         )
         starter = ContainerStarter(
             **shared,
@@ -217,7 +223,7 @@ class ContainerWiring:
             starter=starter,
             stopper=stopper,
             remover=Remover(**shared, stopper=stopper, eraser=eraser),
-            logs=LogReading(**shared, journal=JournalReader()),
+            logs=logs,
             stats=Stats(**shared, layout=parts.layout),
         )
         self.restorer = Restorer(

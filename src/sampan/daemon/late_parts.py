@@ -38,6 +38,10 @@ from sampan.engine.replacement.history import ProjectHistories
 from sampan.engine.trash.namesakes import Namesakes
 from sampan.engine.trash.undo import TrashVerbs
 from sampan.engine.volume_copies import VolumeCopier
+from sampan.recorder.load import LoadSampler
+from sampan.recorder.recorder import Recorder
+from sampan.recorder.routes import RecorderRouter
+from sampan.recorder.settings import parse_recording
 from sampan.registry.client import Registries
 from sampan.registry.login import RegistryLogins
 from sampan.server.routers.backups import make_backup_routes
@@ -63,6 +67,7 @@ class LateEngineParts(Struct, frozen=True):
     backups: BackupService
     updates: UpdateWiring
     domains: DomainWiring
+    recorder: RecorderRouter
     routes: list[EngineRoute]
 
     def reconfigure(self, config: DaemonConfig) -> None:
@@ -94,6 +99,7 @@ async def make_late_parts(
     await histories.load()
     advise_on_firewall(core)
     domains = DomainWiring(core)
+    recorder = RecorderRouter(recorder=_start_recorder(core, parts, containers), backups=coverage)
     networks = LocalNetworks(
         service=parts.network, containers=core.containers, events=core.events, trash=core.trash
     )
@@ -117,16 +123,31 @@ async def make_late_parts(
         *make_login_routes(RegistryLogins(registries=registries)),
         *make_volume_routes(parts.volumes, swarm),
         *await _start_copier(core, parts, images),
-        *await _start_trash(core, networks, parts, images, containers, swarm=swarm),
+        *await _start_trash(
+            core, networks, parts, images, containers, swarm=swarm, recorder=recorder.recorder
+        ),
         *refresh_before(swarm.refresh, network_routes),
         *refresh_before(swarm.take_and_refresh, swarm_routes),
         *ReplacementRouter(replacer=containers.replacer, histories=histories).routes(),
         *updates.make_routes(),
         *domains.make_routes(),
         *_make_definition_routes(definitions),
+        *recorder.routes(),
         *make_refusals(),
     ]
-    return LateEngineParts(images, registries, backups, updates, domains, routes)
+    return LateEngineParts(images, registries, backups, updates, domains, recorder, routes)
+
+
+def _start_recorder(core: Core, parts: Mechanisms, containers: ContainerWiring) -> Recorder:
+    recorder = Recorder(
+        **core.shared,
+        settings=parse_recording(core.config.recorder),
+        sampler=LoadSampler(parts.layout),
+        logs=containers.lifecycle.logs,
+        trash=core.trash,
+    )
+    core.background.spawn(recorder.run(), what="recorder")
+    return recorder
 
 
 def _make_definition_routes(service: DefinitionService) -> list[EngineRoute]:
@@ -158,6 +179,7 @@ async def _start_trash(
     containers: ContainerWiring,
     *,
     swarm: SwarmSeat,
+    recorder: Recorder,
 ) -> list[EngineRoute]:
     """Start sweeping the trash, and return its routes."""
     remover = containers.lifecycle.remover
@@ -177,7 +199,7 @@ async def _start_trash(
     preview = PrunePreview(
         containers=remover, networks=networks, volumes=parts.volumes, images=images.pruner
     )
-    return make_trash_routes(verbs, preview)
+    return make_trash_routes(verbs, preview, recorder.forget_logs)
 
 
 def _make_disk_usage(

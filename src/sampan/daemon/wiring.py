@@ -5,6 +5,7 @@ right after its start. `Daemon` is entered once per process. The graph itself is
 subject beside this file: core, mechanisms, containers, images, building.
 """
 
+import asyncio
 import json
 import logging
 from collections.abc import Sequence
@@ -44,7 +45,7 @@ from sampan.runtime import subids
 from sampan.runtime.runtimes import read_version
 from sampan.server.app import ApiServer
 from sampan.server.restricted.routes import make_socket_routes
-from sampan.server.routers.events import EventsRouter
+from sampan.server.routers.events import EventArchive, EventsRouter
 from sampan.server.routers.system import SystemRouter
 
 if TYPE_CHECKING:
@@ -72,6 +73,7 @@ class Daemon:
         self._instance = instance
         self._stack = AsyncExitStack()
         self._rest: LateEngineParts | None = None
+        self._archive: asyncio.Future[EventArchive] = asyncio.Future()
 
     async def __aenter__(self) -> Self:
         async with AsyncExitStack() as stack:
@@ -132,7 +134,7 @@ class Daemon:
             on_client=parts.tasks.warm_up,
             list_devices=lambda: workers.run(containers.additions.list_devices),
         )
-        routes = [*system.routes(), *EventsRouter(events=core.events).routes()]
+        routes = [*system.routes(), *EventsRouter(core.events, self._archive).routes()]
         self.server = ApiServer(
             [*routes, *containers.make_routes(), *make_socket_routes(host_sockets)],
             more_follow=True,
@@ -155,6 +157,7 @@ class Daemon:
         make_rest = await self._core.workers.run(_load_rest)
         parts = self._parts, self._containers, self._swarm
         self._rest = await make_rest(self._core, *parts)
+        self._archive.set_result(self._rest.recorder.read_events)
         self._rest.reconfigure(self._config)  # it may have been reloaded meanwhile
         await self._rest.backups.start(self.server.listen)
         await self._swarm.start()
@@ -172,8 +175,9 @@ class Daemon:
         await self._swarm.settle()
 
     async def _close_rest(self) -> None:
-        """Close the registry clients of the late-loaded parts, if these were loaded."""
+        """Close the recorder and the registry clients, if the late parts were loaded."""
         if self._rest is not None:
+            await self._rest.recorder.recorder.aclose()
             await self._rest.registries.close()
 
     def _make_swarming(self) -> "SwarmWiring":

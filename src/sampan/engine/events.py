@@ -20,8 +20,12 @@ from sampan.lib.go import gotime
 
 if TYPE_CHECKING:
     from sampan.engine.containers.record import Container
+    from sampan.logs.jsonfile import JsonLogRecord
+    from sampan.runtime.task_spec import ExitStatus
+    from sampan.wire.recorder.records import RecordedFact
 
 KEPT = 1024  # dockerd keeps 256; clients ask with `since` for at least those
+_MOST_NOTES = 10_000  # that wait for the recorder
 
 
 class EngineEvent(Struct, frozen=True):
@@ -37,11 +41,22 @@ class EngineEvent(Struct, frozen=True):
     number: int = 0  # counts the published events of this daemon from 1; 0 for a note
 
 
+class RunEnd(Struct, frozen=True):
+    """The end of a run: whether a stop was on record, a client attached, and the machine up."""
+
+    status: "ExitStatus"
+    is_asked: bool = False
+    is_attended: bool = False
+    is_seen: bool = True
+    lines: Sequence["JsonLogRecord"] | None = None  # None: not to be kept
+
+
 class EventNote(Struct, frozen=True):
     """An event or a note for the recorder, with the container's record of that moment."""
 
     event: EngineEvent
     container: "Container | None" = None
+    end: RunEnd | None = None
 
 
 class Advice(Struct, frozen=True):
@@ -61,7 +76,11 @@ class EventLog:
         self.is_closed = False
         self.observers: list[Callable[[EngineEvent], None]] = []  # the engine's own; lose nothing
         self.hidden: set[str] = set()  # containers whose events are dropped
-        self.on_note: Callable[[EventNote], object] = lambda _: None  # the recorder's
+        self.begun_ns = gotime.now_ns()
+        self.notes: deque[EventNote] = deque(maxlen=_MOST_NOTES)  # the recorder takes them
+        self.on_note: Callable[[EventNote], object] = lambda _: None
+        # While this node leads a swarm: each node's and service's subject, with its fault or None.
+        self.list_swarm_faults: Callable[[], Mapping[str, RecordedFact | None]] | None = None
         self.advisers: list[Callable[[], Awaitable[Sequence[Advice]]]] = []  # asked by `status`
 
     def publish(
@@ -83,7 +102,7 @@ class EventLog:
         facts = dict(attributes or {})
         event = EngineEvent(kind, action, actor_id, facts, scope, moment, number=self.published)
         self._history.append(event)
-        self.on_note(EventNote(event, container))
+        self._add(EventNote(event, container))
         self._live.publish(event)
         for observer in self.observers:
             observer(event)
@@ -92,7 +111,16 @@ class EventLog:
         self, kind: str, action: str, actor_id: str, about: "Container | None" = None, **facts: str
     ) -> None:
         """Tell the recorder a fact that is no event, also of a hidden container."""
-        self.on_note(EventNote(EngineEvent(kind, action, actor_id, facts), about))
+        self._add(EventNote(EngineEvent(kind, action, actor_id, facts), about))
+
+    def note_end(self, container: "Container", end: RunEnd) -> None:
+        """Tell the recorder how a run ended; `container` is its record from before."""
+        event = EngineEvent("container", "end", container.id, time_ns=end.status.exited_ns)
+        self._add(EventNote(event, container, end))
+
+    def _add(self, note: EventNote) -> None:
+        self.notes.append(note)
+        self.on_note(note)
 
     def open_problem(self, subject: str, what: str, detail: str, command: str) -> None:
         """Alert the owner once, and list the problem in `status` until `close_problem`.
@@ -113,6 +141,12 @@ class EventLog:
     def listeners(self) -> int:
         """Return the number of current subscribers."""
         return len(self._live)
+
+    def find_gap(self, since_ns: int) -> int:
+        """Return the number of the first event in memory if older ones are asked for, else 0."""
+        first = self.published - len(self._history) + 1
+        is_whole = since_ns > (self._history[0].time_ns if first > 1 else self.begun_ns)
+        return 0 if is_whole else first
 
     def history(self, since_ns: int, until_ns: int | None = None) -> list[EngineEvent]:
         return [

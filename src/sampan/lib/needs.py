@@ -173,6 +173,13 @@ CADDY = Need(
     programs=("caddy",),
     area="domains",
 )
+APPRISE = Need(
+    "apprise",
+    "alerts by mail, ntfy, Slack, Telegram and others (webhooks need nothing)",
+    _name_everywhere("apprise"),
+    programs=("apprise",),
+    area="alerts",
+)
 MMDEBSTRAP = Need(
     "mmdebstrap",
     "stand-in images where no registry is reached (scripts/offline-images)",
@@ -232,6 +239,7 @@ NEEDS = (
     SETPRIV,
     RESTIC,
     CADDY,
+    APPRISE,
     MMDEBSTRAP,
     BUSYBOX,
 )

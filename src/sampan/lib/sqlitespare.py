@@ -36,13 +36,13 @@ def keep_spare_pages(connection: sqlite3.Connection) -> None:
         run("ROLLBACK")
 
 
-def reserve_log(path: Path) -> None:
+def reserve_log(path: Path, size_bytes: int = RESERVED_BYTES) -> None:
     """Allocate the disk blocks of an open database's write-ahead log; SQLite ignores the
     padding.
     """
     log = os.open(f"{path}-wal", os.O_RDWR | os.O_CLOEXEC)
     try:
         with suppress(OSError):  # full already, or a file system that can't
-            os.posix_fallocate(log, 0, RESERVED_BYTES)
+            os.posix_fallocate(log, 0, size_bytes)
     finally:
         os.close(log)

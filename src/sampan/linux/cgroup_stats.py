@@ -73,6 +73,20 @@ def read_stats(layout: CgroupLayout, group: str) -> GroupStats:
     )
 
 
+def read_usage(layout: CgroupLayout, group: str) -> tuple[int, int]:
+    """Return the processor time in ns, and the memory in bytes without the idle page cache."""
+    cpu, memory = layout.folder(group, "cpuacct"), layout.folder(group, "memory")
+    if cpu is None or memory is None:
+        return 0, 0
+    if layout.version is CgroupVersion.V2:
+        cpu_ns = _read_rows(cpu / "cpu.stat").get("usage_usec", 0) * 1000
+        used, idle = _read_number(memory / "memory.current"), "inactive_file"
+    else:
+        cpu_ns = _read_number(cpu / "cpuacct.usage")
+        used, idle = _read_number(memory / "memory.usage_in_bytes"), "total_inactive_file"
+    return cpu_ns, max(0, used - _read_rows(memory / "memory.stat").get(idle, 0))
+
+
 def _read_text(path: Path) -> str:
     """Return a file's text; "" where the controller has no such file."""
     try:

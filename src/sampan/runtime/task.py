@@ -19,6 +19,8 @@ from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import Any
 
+import msgspec
+
 from sampan.errors import Conflict, Internal, Unavailable
 from sampan.lib.concurrency.workers import Workers
 from sampan.lib.log import fields
@@ -305,8 +307,7 @@ class ContainerTask:
 
     def _learn_exit(self, ended: dict[str, Any]) -> None:
         """Complete the task's exit status from the monitor's report."""
-        facts = ended["code"], ended["exited_ns"], ended["oom_killed"]
-        _resolve(self._exit, ExitStatus(*facts, oom_told=self._oom_told))
+        _resolve(self._exit, msgspec.convert({**ended, "oom_told": self._oom_told}, ExitStatus))
 
     def _end_execs(self) -> None:
         """Report all execs that are still awaited as killed."""
@@ -389,7 +390,7 @@ def read_exit(spec: ContainerTaskSpec) -> ExitStatus | None:
         record = json.loads((spec.state_dir / exitfile.NAME).read_bytes())
     except FileNotFoundError:
         return None
-    return ExitStatus(record["code"], record["exited_ns"], record["oom_killed"])
+    return msgspec.convert(record, ExitStatus)
 
 
 def write_exit(spec: ContainerTaskSpec, code: int) -> ExitStatus:

@@ -63,6 +63,8 @@ class ExitStatus(Struct, frozen=True):
     exited_ns: int
     oom_killed: bool = False
     oom_told: bool = False  # by Task.on_oom, when it happened
+    oom_ns: int = 0  # when memory last ran out; 0 if unknown
+    oom_at_limit: bool = False  # its own, not the machine's
 
 
 class LaunchFailed(Internal):

@@ -46,10 +46,9 @@ def test_a_cause_is_described(cause, words):
 
 
 def test_notes_reach_the_recorder_and_no_client():
-    events, notes = EventLog(), []
-    events.on_note = notes.append
+    events = EventLog()
     with caused_by(BACKUP):
         events.publish("volume", "create", "data")
     events.open_problem("certificate a.example", "failed to renew", "no answer", "sampan domains")
-    assert [one.event.action for one in notes] == ["create", "open"]
+    assert [one.event.action for one in events.notes] == ["create", "open"]
     assert [(one.action, one.cause.reason) for one in events.history(0)] == [("create", BACKUP)]

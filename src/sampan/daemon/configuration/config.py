@@ -61,6 +61,9 @@ class DaemonConfig(Struct, metaclass=NoteCollector, frozen=True):
     trash: Mapping[str, str] = setting(
         dict, "Limit of the trash: keep=72h (0 turns it off), max=10% (or 20g)", SettingKind.MAP
     )
+    recorder: Mapping[str, str] = setting(
+        dict, "Limit of the recorder: keep=30d, max=50m; calm=5m ends a problem", SettingKind.MAP
+    )
 
     # the API
     hosts: tuple[str, ...] = setting(

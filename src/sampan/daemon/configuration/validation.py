@@ -11,6 +11,7 @@ from sampan.errors import InvalidArgument
 from sampan.lib.log import FORMATS, LEVELS
 from sampan.logs import drivers as log_drivers
 from sampan.network.options import is_interface_name
+from sampan.recorder.settings import parse_recording
 from sampan.registry import settings as registries
 from sampan.runtime import runtimes
 from sampan.wire.services import parse_generic_resource
@@ -32,6 +33,7 @@ def check(config: DaemonConfig) -> None:
     _check_values(config)
     parse_limits(config.trash)
     parse_settings(config.domains)
+    parse_recording(config.recorder)
     if config.default_runtime not in {"", *runtimes.BUILT_IN, *config.runtimes}:
         raise InvalidArgument(
             f"specified default runtime '{config.default_runtime}' does not exist"

@@ -19,6 +19,7 @@ from sampan.daemon.tasks.attachments import SwarmNetworkAttacher
 from sampan.daemon.tasks.controller import TaskEngine
 from sampan.daemon.tasks.executor import EngineExecutor, describe_engine, sweep
 from sampan.daemon.tasks.overlay_feed import OverlayFeed
+from sampan.engine.causes import SWARM, caused_by
 from sampan.engine.events import EventLog
 from sampan.engine.info import SystemInfo
 from sampan.errors import SampanError, Unavailable
@@ -26,6 +27,7 @@ from sampan.lib.concurrency.cleanup import run_shielded
 from sampan.lib.concurrency.clock import SystemClock
 from sampan.lib.concurrency.tasks import TaskGroup
 from sampan.lib.log import fields
+from sampan.recorder.swarm_faults import offer_faults
 from sampan.swarm.agent.agent import Agent
 from sampan.swarm.agent.link import LocalLink, ManagerLink, PeerManagers
 from sampan.swarm.agent.task_records import TaskRecords
@@ -162,7 +164,8 @@ class SwarmWork:
             ]
 
         liveness = Liveness(context.store, self._clock, list_claimants)
-        return [liveness, *make_components(context.store, self._clock)]
+        faults = Routine("faults", partial(offer_faults, context.store, self._engine.events))
+        return [liveness, faults, *make_components(context.store, self._clock)]
 
     def _make_agent(self, context: AgentContext) -> SwarmComponent:
         """Build the agent that runs the swarm's tasks on this engine."""
@@ -197,7 +200,8 @@ class SwarmWork:
             async with TaskGroup() as group:
                 for work in (self._feed.run, network.watch_nodes, network.catch_up, moving.run):
                     group.create_task(work())
-                await agent.run()
+                with caused_by(SWARM):
+                    await agent.run()
         finally:
             self._engine.files.close()
 

@@ -46,6 +46,7 @@ class LiveContainers:
         self.freezes = Freezes(self.starts, self.tasks)
         self._exits: _Waiters = {}
         self._removals: _Waiters = {}
+        self._attached: _Waiters = {}
 
     def task(self, identifier: ContainerId) -> ContainerTask:
         """Return the container's running task. Raises NotRunning."""
@@ -57,12 +58,20 @@ class LiveContainers:
         """Return a future that is done at the end of the present or next run."""
         return _add_waiter(self._exits, identifier)
 
+    def attend(self, identifier: ContainerId) -> asyncio.Future[WaitOutcome]:
+        """Wait for the exit as an attached client does, who sees it in the foreground."""
+        return _add_waiter(self._attached, identifier)
+
+    def is_attended(self, identifier: ContainerId) -> bool:
+        return identifier in self._attached
+
     def wait_for_removal(self, identifier: ContainerId) -> asyncio.Future[WaitOutcome]:
         return _add_waiter(self._removals, identifier)
 
     def tell_exit(self, identifier: ContainerId, outcome: WaitOutcome) -> None:
         """Give the outcome to everyone who waits for the container's exit."""
         _resolve_waiters(self._exits, identifier, outcome)
+        _resolve_waiters(self._attached, identifier, outcome)
 
     def tell_removal(self, identifier: ContainerId, outcome: WaitOutcome) -> None:
         """End all waits for the container's removal, and for an exit that won't come."""

@@ -15,6 +15,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from sampan.engine.causes import JOB, caused_by
 from sampan.engine.containers.create.create import Creator
 from sampan.engine.containers.run.remove import Remover
 from sampan.engine.containers.run.start import ContainerStarter
@@ -25,6 +26,7 @@ from sampan.engine.jobs.store import JobRecord, JobStore
 from sampan.errors import Conflict, NotFound, NotModified, SampanError
 from sampan.lib.concurrency.clock import LOOK_NS, NANOS, Clock, correct_due
 from sampan.lib.ids import ContainerId, random_id, short
+from sampan.lib.labels import ALERTS, read_labels
 from sampan.lib.log import fields
 from sampan.rpc import jobs
 from sampan.rpc.jobs import JobInfo, JobRun, JobSpec, RunCause, RunExitCode
@@ -170,7 +172,8 @@ class JobRunner:
         while not self.is_gone:
             try:
                 if self.is_running:
-                    await self._advance_run()
+                    with caused_by(JOB):
+                        await self._advance_run()
                 elif self.record.removal:
                     await self._erase()
                 else:
@@ -278,6 +281,7 @@ class JobRunner:
     async def _conclude(self) -> None:
         """Remove what the spec doesn't keep, and commit the run's final state."""
         spec, ending = self.spec, self.record.ending
+        self._note_outcome(ending)
         removes = {jobs.SUCCEEDED: spec.remove_on_success, jobs.FAILED: spec.remove_on_failure}
         if removes.get(ending):
             await self._means.remove_container(self.run.container_id)
@@ -290,8 +294,23 @@ class JobRunner:
             await self._commit(self.record, latest_run=run, next_fire_at_nano=due_ns)
         log.info(fields("job.ended", name=self.job.name, run=run.iteration, state=ending))
 
+    def _note_outcome(self, ending: str) -> None:
+        """Tell the recorder how the run went; a cancelled one neither fails nor succeeds."""
+        run, facts = self.run, {"container": self.run.container_id}
+        labels = codec.decode(self.spec.container_spec, CreateRequest).Labels
+        facts["alerts"] = read_labels({**self.spec.labels, **(labels or {})}).get(ALERTS, "")
+        facts["error"] = run.error
+        if ending == jobs.TIMED_OUT:
+            facts["error"] = f"it ran longer than its limit of {self.spec.timeout_seconds} s"
+        elif run.exit_code and run.exit_code.value:
+            facts["status"] = str(run.exit_code.value)
+        if ending != jobs.CANCELLED:
+            action = "close" if ending == jobs.SUCCEEDED else "open"
+            self._means.events.note("job", action, self.job.name, None, **facts)
+
     async def _erase(self) -> None:
         means, store = self._means, self._means.store
+        means.events.note("job", "close", self.job.name, what="was removed")
         if self.record.removal != "keep":
             await means.delete_runs(self.job.id, keep=int(self.record.removal != "remove"))
         for key in await means.workers.run(store.list_forgotten):

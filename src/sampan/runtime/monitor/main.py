@@ -53,7 +53,6 @@ class ContainerMonitor:
         self.id = str(task["id"])
         self._bundle = str(task["bundle"])
         self._oom = OomWatch(self.loop, str(task["oom_file"]), self._on_oom)
-        self._was_out_of_memory = False
         argv = task["runtime"]
         assert isinstance(argv, list)
         words = [str(part) for part in argv]
@@ -288,14 +287,15 @@ class ContainerMonitor:
         self._exit = {
             "code": code,
             "exited_ns": exited_ns,
-            "oom_killed": self._was_out_of_memory or self._oom.kills > 0,
+            "oom_killed": bool(self._oom.told_ns or self._oom.kills),
+            "oom_ns": self._oom.told_ns,
+            "oom_at_limit": self._oom.is_at_limit,
         }
         self.loop.call_later(OUTPUT_GRACE_S, self._record)
         if self.stdio.drain():
             self._record()
 
     def _on_oom(self) -> None:
-        self._was_out_of_memory = True
         self._tell({"event": "oom"})
 
     def _record(self) -> None:

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import os
 import select
+import time
 
 from sampan.runtime.monitor import files
 from sampan.runtime.monitor.loop import READ, Loop
@@ -21,14 +22,18 @@ _V1_NAME = "memory.oom_control"
 
 
 class OomWatch:
-    """A watch of the cgroup's file at `path` that calls `tell` whenever memory runs out."""
+    """A watch of the cgroup's file at `path` that calls `tell` whenever memory runs out.
+
+    `told_ns` is the last such time, and `is_at_limit` whether the group's own limit was the cause.
+    """
 
     def __init__(self, loop: Loop, path: str, tell: Callable[[], object]) -> None:
         self._loop = loop
         self._path = path
         self._tell = tell
         self._fds: list[int] = []
-        self._kills = 0
+        self._kills = self.told_ns = 0
+        self.is_at_limit = False
 
     @property
     def kills(self) -> int:
@@ -76,6 +81,7 @@ class OomWatch:
         except BlockingIOError:
             return
         if os.path.exists(self._path):  # removing the group signals, too
+            self.told_ns, self.is_at_limit = time.time_ns(), True
             self._tell()
         else:
             self.end()
@@ -83,12 +89,13 @@ class OomWatch:
     def _on_change(self, _events: int = 0) -> None:
         """Report new OOM kills in cgroup v2's events file, or stop if the group is gone."""
         try:  # one read, which it needs to be no longer ready: systemd may be removing the group
-            kills = _count_kills(os.pread(self._fds[0], 4096, 0))
+            text = os.pread(self._fds[0], 4096, 0)
         except OSError:  # the group is gone
             self.end()
             return
-        if kills > self._kills:
+        if (kills := _count_kills(text)) > self._kills:
             self._kills = kills
+            self.told_ns, self.is_at_limit = time.time_ns(), b"\noom 0\n" not in text
             self._tell()
 
     def end(self) -> None:

@@ -1,12 +1,16 @@
-"""GET /events: past events since a moment, then new ones, until a moment or for ever."""
+"""GET /events: past events since a moment, then new ones, until a moment or for ever.
+
+Past events come from memory, and those before from the recorder. `who=1` adds each event's cause.
+"""
 
 import asyncio
-from collections.abc import AsyncGenerator, AsyncIterator
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
 from contextlib import aclosing
 
 import msgspec
 from aiohttp import web
 
+from sampan.engine.causes import ENGINE
 from sampan.engine.events import EngineEvent, EventLog
 from sampan.errors import InvalidArgument
 from sampan.lib.go import gotime
@@ -20,6 +24,7 @@ from sampan.wire.filters import Filters
 from sampan.wire.versions import ApiVersion
 
 _AT_ONCE = 64  # events in one write
+_END = 2**63  # of time
 _SEQUENCE = "application/json-seq"
 _RECORD = b"\x1e"  # begins each object of a sequence (RFC 7464)
 _KINDS = {  # and the API version that brought them
@@ -32,10 +37,15 @@ _PREFIXED = ("health_status", "exec_create", "exec_start")
 # Filters on the actor, by its id or name, beginning of either; the type isn't looked at.
 _ACTORS = ("container", "volume", "network", "daemon", "plugin", "service", "node", "secret")
 
+# Yields the recorded events of a time span that come before the event with a number.
+EventArchive = Callable[[tuple[int, int], int], AsyncIterator[list[EngineEvent]]]
+
 
 class EventsRouter:
-    def __init__(self, *, events: EventLog) -> None:
-        self._events = events
+    """`archive` is done once the recorder is loaded."""
+
+    def __init__(self, events: EventLog, archive: Awaitable[EventArchive] | None = None) -> None:
+        self._events, self._archive = events, archive
         self._encoded: dict[tuple[int, bool], tuple[EngineEvent, bytes]] = {}  # by the event's id
 
     def routes(self) -> list[EngineRoute]:
@@ -43,8 +53,8 @@ class EventsRouter:
 
     async def send_events(self, call: EngineCall) -> web.StreamResponse:
         since_ns, until_ns = (
-            _parse_moment_ns(call.text("since")),
-            _parse_moment_ns(call.text("until")),
+            parse_moment_ns(call.text("since")),
+            parse_moment_ns(call.text("until")),
         )
         if since_ns is not None and until_ns is not None and until_ns < since_ns:
             raise InvalidArgument("`since` time cannot be after `until` time")
@@ -57,8 +67,11 @@ class EventsRouter:
                 async for batch in batches:
                     shown = map(redact_event, batch) if call.is_restricted else batch
                     found = [one for one in shown if matches_filters(one, wanted)]
-                    if found:
+                    if found and call.flag("who") and not call.is_restricted:
+                        yield await asyncio.to_thread(_encode_with_causes, found, begin, repeats)
+                    elif found:
                         yield b"".join(begin + self._encode(event, repeats) for event in found)
+                    if found:
                         await call.connection.flush()  # so unread events cost next to nothing
 
         with call.connection.holding_little():
@@ -81,6 +94,10 @@ class EventsRouter:
         with self._events.subscribe() as live:
             if since_ns is not None or until_ns is not None:
                 past = self._events.history(since_ns or 0, until_ns)
+                if self._archive and (number := self._events.find_gap(since_ns or 0)):
+                    read = await asyncio.shield(self._archive)
+                    async for batch in read((since_ns or 0, min(until_ns or _END, _END)), number):
+                        yield batch
                 for first in range(0, len(past), _AT_ONCE):
                     yield past[first : first + _AT_ONCE]
             while True:
@@ -95,7 +112,7 @@ class EventsRouter:
                     return
 
 
-def _parse_moment_ns(text: str) -> int | None:
+def parse_moment_ns(text: str) -> int | None:
     if not text:
         return None
     try:
@@ -111,7 +128,14 @@ def _choose_content_type(call: EngineCall) -> str:
     return next((kind for kind in offered if kind in accepted), JSON)
 
 
-def encode(event: EngineEvent, *, repeats: bool = True) -> bytes:
+def _encode_with_causes(events: list[EngineEvent], begin: bytes, repeats: bool) -> bytes:
+    """Encode events with the member `who`, "" for nobody. May wait for a name service."""
+    causes = ("" if one.cause.reason == ENGINE else one.cause.describe() for one in events)
+    pairs = zip(events, causes, strict=True)
+    return b"".join(begin + encode(one, repeats=repeats, who=who) for one, who in pairs)
+
+
+def encode(event: EngineEvent, *, repeats: bool = True, **more: str) -> bytes:
     """Return an event as a line of JSON; with `repeats` it has the members dropped in API 1.52."""
     message = make_event_message(
         kind=event.type,
@@ -122,7 +146,7 @@ def encode(event: EngineEvent, *, repeats: bool = True) -> bytes:
         time_ns=event.time_ns,
         repeats=repeats,
     )
-    return msgspec.json.encode(message) + b"\n"
+    return msgspec.json.encode(message | more) + b"\n"
 
 
 def matches_filters(event: EngineEvent, wanted: Filters) -> bool:

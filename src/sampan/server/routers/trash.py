@@ -1,12 +1,24 @@
 """/trash and /system/prunable: what was removed, and what would be. Docker lacks these routes."""
 
+from collections.abc import Awaitable, Callable, Sequence
+
 from sampan.engine.prune_preview import PrunePreview
 from sampan.engine.trash.undo import TrashVerbs
 from sampan.server.call import EngineCall
 from sampan.server.routes import EngineRoute, answer
 
+# Deletes the recorder's log lines of these containers, or with None of all that were removed.
+ForgetLogs = Callable[[Sequence[str] | None], Awaitable[None]]
 
-def make_trash_routes(trash: TrashVerbs, preview: PrunePreview) -> list[EngineRoute]:
+
+def make_trash_routes(
+    trash: TrashVerbs, preview: PrunePreview, forget_logs: ForgetLogs
+) -> list[EngineRoute]:
+    async def empty(call: EngineCall) -> object:
+        report = await trash.empty(call.texts("name"))
+        await forget_logs([one.Id for one in report.Items] if call.texts("name") else None)
+        return report
+
     async def list_prunable(call: EngineCall) -> object:
         kinds, whole = call.texts("type"), call.flag("all-images")
         return await preview.list_names(kinds, call.filters(), all_images=whole)
@@ -19,7 +31,7 @@ def make_trash_routes(trash: TrashVerbs, preview: PrunePreview) -> list[EngineRo
         answer("GET /trash", lambda _: trash.describe()),
         answer("POST /trash/undo", lambda _: trash.undo()),
         answer("POST /trash/restore", restore),
-        answer("POST /trash/empty", lambda call: trash.empty(call.texts("name"))),
+        answer("POST /trash/empty", empty),
         # no option of the prunes: an engine that ignored it would remove things
         answer("GET /system/prunable", list_prunable),
     ]

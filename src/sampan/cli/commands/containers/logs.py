@@ -9,6 +9,11 @@ from sampan.errors import InvalidArgument
 
 
 def run_logs(context: Context, flags: Flags, names: list[str]) -> None:
+    if flags.on("previous"):
+        from sampan.cli.commands.recorder.history import print_previous
+
+        print_previous(context, flags, names[0])
+        return
     inspected = context.client.get(container_path(names[0], "/json"))
     query = [(name, "1") for name in ("details", "follow", "timestamps") if flags.on(name)]
     query += [("stderr", "1"), ("stdout", "1"), ("tail", flags.text("tail"))]
@@ -34,6 +39,10 @@ LOGS = Command(
     flags=(
         Flag("--details", "Show extra details provided to logs"),
         Flag("-f, --follow", "Follow log output"),
+        Flag(
+            "--previous",
+            "Show the last lines of the last run that ended, also of a removed container",
+        ),
         Flag("--since string", "Show logs since a timestamp or a duration ago (42m)"),
         Flag(
             "-n, --tail string", "Number of lines to show from the end of the logs", default="all"

@@ -187,6 +187,10 @@ def _print_live(context: Context, names: list[str], shown: Listing, flags: Flags
 
 
 def run_stats(context: Context, flags: Flags, names: list[str]) -> int:
+    if flags.text("since") or flags.text("until"):
+        from sampan.cli.commands.recorder.history import print_charts
+
+        return print_charts(context, flags, names)
     return print_stats(context, flags, names, make_listing(full=flags.on("no-trunc")))
 
 
@@ -206,6 +210,8 @@ STATS = Command(
         Flag("--format string", "Format output: table, json, or a Go template"),
         Flag("--no-stream", "Print one result and end"),
         Flag("--no-trunc", "Do not truncate output"),
+        Flag("--since string", "Draw the recorded load since a timestamp or a duration ago (24h)"),
+        Flag("--until string", "Draw the recorded load before a timestamp or a duration ago"),
     ),
     most=None,
 )

@@ -25,6 +25,7 @@ FIELDS = {
     "Scope": "scope",
     "Time": "time",
     "TimeNano": "timeNano",
+    "Who": "who",
 }
 _ABSENT = {"status": "", "id": "", "from": ""}
 
@@ -34,13 +35,13 @@ def parse_time_flag(text: str) -> str:
 
     Durations count back from now; "0" is the beginning of time.
     """
-    from sampan.lib.go.goduration import parse_duration_ns
+    from sampan.lib.go.goduration import UNITS_NS, parse_duration_ns
     from sampan.lib.go.gotime import NANOS, now_ns, parse_ns
 
     if not text or text.replace(".", "", 1).isdecimal():
         return text
     try:
-        moment = now_ns() - parse_duration_ns(text)
+        moment = now_ns() - parse_duration_ns(text, {**UNITS_NS, "d": 24 * UNITS_NS["h"]})
     except ValueError:
         pass
     else:
@@ -71,6 +72,7 @@ def _format_line(event: dict[str, Any]) -> str:
     attributes = event["Actor"].get("Attributes") or {}
     shown = ", ".join(f"{key}={attributes[key]}" for key in sorted(attributes))
     line = f"{_format_local_time(event)} {event['Type']} {event['Action']} {event['Actor']['ID']}"
+    line += f" by {event['who']}" if event.get("who") else ""
     return f"{line} ({shown})" if shown else line
 
 
@@ -98,6 +100,7 @@ def _to_go_struct(event: dict[str, Any]) -> object:
 
 def run_events(context: Context, flags: Flags, _arguments: list[str]) -> None:
     query = read_times(flags) + encode_filters(flags.filters())
+    query += [("who", "1")] if flags.on("who") else []
     format_text = flags.text("format")
     template = _parse_format(format_text)
     response = context.client.call("GET", "/events", query=query)
@@ -116,5 +119,6 @@ EVENTS = Command(
         Flag("--format string", "Format output: json, or a Go template"),
         Flag("--since string", "Show all events created since timestamp"),
         Flag("--until string", "Stream events until this timestamp"),
+        Flag("--who", "Show who caused each event"),
     ),
 )

@@ -49,7 +49,7 @@ class ContainerAttacher(ContainerVerb, kw_only=True):
         source: StreamSource = Ready(None)
         on_end = on_close = None
         if options.stream:
-            ended = self.live.wait_for_exit(container.id)
+            ended = self.live.attend(container.id)
             source = await self._open_source(container, options)
             on_end = partial(self._wait_for_end, container.id, ended)
             on_close = ended.cancel

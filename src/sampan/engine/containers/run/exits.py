@@ -1,7 +1,8 @@
 """The end of a run, in its order:
 
     task ended -> state committed -> event `die`
-    -> network released and, with AutoRemove, the record removed: side by side -> waiters told
+    -> network released and, with AutoRemove, the record removed, or else the last log lines
+       given to the recorder: side by side -> waiters told
     -> (AutoRemove) event `destroy`, removal waiters told
     -> root unmounted, task deleted, disk cleaned
 
@@ -13,11 +14,16 @@ killed in between finds the end out again (`restore.py`). For an AutoRemove cont
 the removal itself is the commit: its exited state is shown but never written.
 """
 
+import asyncio
 import logging
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from functools import partial
 
+from msgspec.structs import replace
+
+from sampan.engine.causes import ENGINE, caused_by
 from sampan.engine.containers import record
+from sampan.engine.containers.io.logs import LogReading, LogSelection
 from sampan.engine.containers.live import WaitOutcome
 from sampan.engine.containers.record import Container
 from sampan.engine.containers.run.eraser import Eraser
@@ -25,15 +31,22 @@ from sampan.engine.containers.run.health import HealthChecks
 from sampan.engine.containers.run.restart_policy import Restarts
 from sampan.engine.containers.run.run_resources import RunResources, together
 from sampan.engine.containers.verb import ContainerVerb
+from sampan.engine.events import RunEnd
+from sampan.errors import SampanError
 from sampan.lib.concurrency.cleanup import run_shielded
 from sampan.lib.ids import ContainerId
+from sampan.lib.labels import TRASH
 from sampan.lib.log import fields
 from sampan.lib.spans import span
+from sampan.logs.jsonfile import JsonLogRecord
 from sampan.runtime.restart import RestartDecision
 from sampan.runtime.task import ContainerTask
 from sampan.runtime.task_spec import ExitStatus
 
 log = logging.getLogger(__name__)
+
+KEPT_LINES, _LINE_BYTES = 200, 2000
+_READ_S = 3.0
 
 
 class ExitHandler(ContainerVerb, kw_only=True):
@@ -41,25 +54,38 @@ class ExitHandler(ContainerVerb, kw_only=True):
     restarts: Restarts
     eraser: Eraser
     probes: HealthChecks
+    logs: LogReading
 
     async def handle(
-        self, identifier: ContainerId, task: ContainerTask | None, status: ExitStatus
+        self,
+        identifier: ContainerId,
+        task: ContainerTask | None,
+        status: ExitStatus,
+        *,
+        seen: bool = True,
     ) -> RestartDecision:
-        """Commit the end of a run and release its resources; return the restart decision."""
+        """Commit the end of a run and release its resources; return the restart decision.
+
+        `seen` is False if no monitor has recorded the end, as after a reboot.
+        """
         async with self.registry.lock(identifier):
             before = self.registry.get(identifier)
             decision = self.restarts.decide(before, exit_code=status.code, now_ns=status.exited_ns)
-            auto_remove = (
-                before.auto_remove
-                and not decision.restart
-                and not self.restarts.is_held(identifier)
-            )
+            is_held = self.restarts.is_held(identifier)
+            auto_remove = before.auto_remove and not decision.restart and not is_held
+            is_asked = before.state.manually_stopped or is_held
+            end = RunEnd(status, is_asked, self.live.is_attended(identifier), seen)
             with span("end.commit"):
                 after, saved = await self._commit(before, status, decision, unsaved=auto_remove)
             self.probes.stop(identifier)
-            self._publish_die(before, after, status)
+            with caused_by(ENGINE):  # not the client that has started it
+                self._publish_die(before, after, status)
             self.live.tasks.pop(identifier, None)
             ending = [self.resources.disconnect(before)]
+            if before.auto_remove or before.own_labels.get(TRASH) == "false":
+                self.events.note_end(before, end)
+            else:
+                ending.append(self._note_with_lines(before, end))
             if auto_remove:
                 ending.append(self.eraser.commit(after, volumes=True))
             try:
@@ -98,6 +124,16 @@ class ExitHandler(ContainerVerb, kw_only=True):
         log.info(fields("container.exited", id=before.id, code=status.code, **policy))
         return done
 
+    async def _note_with_lines(self, container: Container, end: RunEnd) -> None:
+        """Note the end with the run's last log lines, before a removal can take them."""
+        lines: list[JsonLogRecord] = []
+        wanted = LogSelection(tail=KEPT_LINES, since_ns=container.state.finished_ns)
+        with suppress(SampanError, OSError):  # its log driver keeps nothing, or takes too long
+            async with asyncio.timeout(_READ_S):
+                async for batch in self.logs.records(container, wanted):
+                    lines += map(_shorten, batch)
+        self.events.note_end(container, replace(end, lines=lines))
+
     def _publish_die(self, before: Container, after: Container, status: ExitStatus) -> None:
         if status.oom_killed and not status.oom_told:
             self.publish(after, "oom")
@@ -106,3 +142,8 @@ class ExitHandler(ContainerVerb, kw_only=True):
         if after.state.restarting or self.restarts.starts_again(after.id):
             attributes["restarting"] = "true"
         self.publish(after, "die", **attributes)
+
+
+def _shorten(found: JsonLogRecord) -> JsonLogRecord:
+    line = found.line if len(found.line) <= _LINE_BYTES else found.line[:_LINE_BYTES] + b"...\n"
+    return JsonLogRecord(line.decode(errors="replace"), found.stream, found.time)

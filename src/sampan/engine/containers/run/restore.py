@@ -173,7 +173,7 @@ class Restorer(ContainerVerb, kw_only=True):
             await self._remove_unstarted(container)
             await self.resources.tasks.discard(spec)
             return await self._restore_stopped(container)
-        decision = await self.starter.exits.handle(container.id, None, status)
+        decision = await self.starter.exits.handle(container.id, None, status, seen=seen)
         await self.resources.tasks.discard(spec)
         if seen or container.id not in self.registry:
             return decision

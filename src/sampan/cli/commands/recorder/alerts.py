@@ -1,0 +1,66 @@
+"""`alerts add | ls | rm | test`."""
+
+import sys
+
+from sampan.cli.command import Command, Exit
+from sampan.cli.commands.recorder.status import ask_recorder
+from sampan.cli.context import Context
+from sampan.cli.flags import Flag, Flags
+from sampan.cli.output import Columns, Listing
+
+_COLUMNS: Columns = {
+    "ID": ("ID", lambda one: one["Id"]),
+    "Kind": ("KIND", lambda one: one["Kind"]),
+    "Address": ("ADDRESS", lambda one: one["Address"]),
+    "Waiting": ("WAITING", lambda one: str(one["Waiting"])),
+    "Error": ("LAST ERROR", lambda one: one["Error"]),
+}
+
+
+def run_add(context: Context, flags: Flags, urls: list[str]) -> None:
+    url = sys.stdin.readline() if urls[0] == "-" else urls[0]
+    body = {"URL": url, "Heartbeat": flags.on("heartbeat")}
+    added = ask_recorder(context, "POST", "alerts", [], body)
+    context.say(added["Id"])
+    context.err(f"Try it: sampan alerts test {added['Id']}\n")
+
+
+def run_ls(context: Context, flags: Flags, _arguments: list[str]) -> None:
+    listing = Listing("*formatter.alertContext", _COLUMNS, tuple(_COLUMNS))
+    format_text = "{{.ID}}" if flags.on("quiet") else flags.text("format")
+    context.out(listing.text(ask_recorder(context, "GET", "alerts", []), format_text))
+
+
+def run_rm(context: Context, _flags: Flags, names: list[str]) -> None:
+    for name in names:
+        ask_recorder(context, "DELETE", "alerts", [("id", name)])
+        context.say(name)
+
+
+def run_test(context: Context, _flags: Flags, names: list[str]) -> int:
+    tried = ask_recorder(context, "POST", "alerts/test", [("id", name) for name in names])
+    if not tried:
+        raise Exit(1, "there is no receiver: add one with `sampan alerts add URL`")
+    for one in tried:
+        result = f"failed: {one['Error']}" if one["Error"] else "delivered"
+        context.say(f"{one['Id']}  {one['Address']}  {result}")
+    return int(any(one["Error"] for one in tried))
+
+
+ADD = Command(
+    run_add,
+    "[OPTIONS] URL",
+    flags=(Flag("--heartbeat", "Call the URL every three minutes instead, as a sign of life"),),
+    description="Send alerts to a URL, which `-` reads from standard input.\n"
+    "http and https get a POST of JSON; all others (mailto, ntfy, slack, ...) need Apprise.",
+)
+LS = Command(
+    run_ls,
+    "[OPTIONS]",
+    flags=(
+        Flag("--format string", "Format output: table, json, or a Go template"),
+        Flag("-q, --quiet", "Only display ids"),
+    ),
+)
+RM = Command(run_rm, "ID|URL [ID|URL...]")
+TEST = Command(run_test, "[ID]")

@@ -1,0 +1,87 @@
+"""`stats --since` and `logs --previous`: the load and the output of the past."""
+
+import sys
+
+from sampan.cli.command import Exit
+from sampan.cli.commands.recorder.status import ask_recorder
+from sampan.cli.commands.system.events import read_times
+from sampan.cli.context import Context
+from sampan.cli.flags import Flags
+from sampan.cli.hints import Any
+from sampan.cli.output import render_document
+from sampan.cli.terminal import get_size
+from sampan.lib.go.gotime import format_ns, parse_moment_ns, parse_ns
+from sampan.wire.recorder.wording import format_bytes, format_moment, format_span
+
+_BARS = "▁▂▃▄▅▆▇█"
+_BESIDE_CHART = 52  # columns
+
+
+def _draw(report: dict[str, Any], values: dict[int, float], top: float) -> str:
+    """Return a bar for each step, from 0 to `top`; a gap where nothing ran."""
+    steps = range(report["Since"], report["Until"] + 1, report["Step"])
+    return "".join(
+        _BARS[min(7, int(values[at] / top * 8))] if at in values else " " for at in steps
+    )
+
+
+def _chart_series(report: dict[str, Any], series: dict[str, Any]) -> str:
+    if not series["Points"]:
+        return f"{series['Subject']}\n  no samples in that time\n"
+    times, cpu, cpu_peak, memory, memory_peak, limits, received, sent = zip(
+        *series["Points"], strict=True
+    )
+    traffic = [one + other for one, other in zip(received, sent, strict=True)]
+    limit = f", limit {format_bytes(limits[-1])}" if limits[-1] else ""
+    rows: list[Any] = [  # small values stay small: each chart has a least top
+        ("CPU", cpu, cpu_peak, 10, lambda value: f"{value:.{value < 10:d}f} %", ""),
+        (
+            "Memory",
+            memory,
+            memory_peak,
+            limits[-1] or 2 * min(memory_peak) or 1,
+            format_bytes,
+            limit,
+        ),
+        ("Network", traffic, traffic, 10240, lambda value: f"{format_bytes(value)}/s", ""),
+    ]
+    text = f"{series['Subject']}\n"
+    for name, means, peaks, least, show, more in rows:
+        chart = _draw(report, dict(zip(times, peaks, strict=True)), max(least, *peaks))
+        figures = f"mean {show(sum(means) / len(means))}, peak {show(max(peaks))}{more}"
+        text += f"  {name:8}{chart}  {figures}\n"
+    return text
+
+
+def print_charts(context: Context, flags: Flags, names: list[str]) -> int:
+    points = min(120, max(30, (get_size(1)[1] or 100) - _BESIDE_CHART))
+    query = [*read_times(flags), ("points", str(points)), *(("name", name) for name in names)]
+    report = ask_recorder(context, "GET", "load", query)
+    if text := flags.text("format"):
+        context.say(render_document(report, "{{json .}}" if text == "json" else text))
+    elif not report["Series"]:
+        context.say("No load was recorded in that time. A container's first sample takes a minute.")
+    else:
+        since, until = (
+            format_moment(report[end]).removeprefix("on ") for end in ("Since", "Until")
+        )
+        width = (report["Until"] - report["Since"]) // report["Step"] + 1
+        since, until = since.replace("at ", ""), until.replace("at ", "")
+        axis = f"{since} {f' {until}':·>{max(0, width - len(since) - 1)}}"
+        head = f"{'':10}{axis}  a bar is the peak of {format_span(report['Step'])}"
+        context.out("\n".join([head, *(_chart_series(report, one) for one in report["Series"])]))
+    return 0
+
+
+def print_previous(context: Context, flags: Flags, name: str) -> None:
+    if flags.on("follow"):
+        raise Exit(1, "conflicting options: --previous and --follow")
+    lines, tail = ask_recorder(context, "GET", "history/log", [("name", name)]), flags.text("tail")
+    times = {key: parse_moment_ns(text) for key, text in read_times(flags)}
+    for line in lines[max(0, len(lines) - int(tail)) :] if tail.isdecimal() else lines:
+        time_ns = parse_ns(line["Time"])
+        if times.get("since", 0) <= time_ns <= (times.get("until") or time_ns):
+            stamp = f"{format_ns(time_ns, fixed=True)} " if flags.on("timestamps") else ""
+            stream = sys.stderr if line["Stream"] == "stderr" else sys.stdout
+            stream.write(stamp + line["Text"])
+            stream.flush()

@@ -1,0 +1,91 @@
+"""The kinds of facts, their subjects, and how a series of faults becomes one problem. Pure."""
+
+import shlex
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from sampan.engine.containers.record import Container
+from sampan.lib.labels import BACKUP_TRIAL, COMPOSE
+from sampan.lib.text.latepattern import compile_late
+from sampan.wire.recorder.records import RecordedFact
+from sampan.wire.recorder.wording import format_span, tell
+
+# Ordinary life. `trial` is the end of an update's new container, which the update judges.
+CREATED, UPDATED, CHANGED, STARTED, HEALTHY = "created", "updated", "changed", "started", "healthy"
+STOPPED, FINISHED, REMOVED, OTHER, TRIAL = "stopped", "finished", "removed", "other", "trial"
+# Faults that are over when the subject has run well. `memory` ends no run; `oom` does.
+EXITED, OOM, START_FAILED, MEMORY = "exited", "oom", "start-failed", "memory"
+UNHEALTHY, UPDATE_FAILED, SWARM_FAULT = "unhealthy", "update-failed", "swarm"
+# A fault that lasts until a `succeeded` of its subject: jobs, backups, the disk, other parts'.
+FAILED, SUCCEEDED = "failed", "succeeded"
+CRASH_LOOP, OVER = "crash-loop", "over"
+
+CRASHES = frozenset({EXITED, OOM, START_FAILED})
+FAULTS = CRASHES | {MEMORY, UNHEALTHY, UPDATE_FAILED, SWARM_FAULT, FAILED}
+LOOP_CRASHES = 3
+RECOVERED = "recovered"  # the words of an `over` for a subject that runs
+
+JOB_LABEL = "com.docker.job.id"
+_SERVICE_LABEL = "com.docker.swarm.service.name"
+_PASSING_NAME = compile_late(r"^[0-9a-f]{12}_")  # as Compose names a replacement
+_SHOWN = {code: " " if code == 9 else None for code in (*range(32), *range(127, 160))}
+
+
+class Problem(Struct, frozen=True):
+    """A subject's faults since it was last well. `ending` is its stop or removal after them."""
+
+    fault: RecordedFact
+    since_s: float
+    crashes: int
+    is_announced: bool = False
+    ending: RecordedFact | None = None
+
+    def summarize(self, *, is_over: bool = False) -> RecordedFact:
+        """Return the latest fault, worded as a crash loop if it is one."""
+        fault = replace(self.fault, Since=self.since_s)
+        if fault.Kind in CRASHES and self.crashes >= LOOP_CRASHES:
+            count = f"{self.crashes} failures in {format_span(fault.Time - self.since_s)}"
+            what = f"{'was' if is_over else 'is'} in a crash loop ({count}): it {fault.What}"
+            fault = replace(fault, Kind=CRASH_LOOP, What=what)
+        return add_text(fault)
+
+
+def add_fault(problem: Problem | None, fault: RecordedFact) -> Problem:
+    """Return the problem that a fault begins or continues."""
+    problem = problem or Problem(fault, fault.Time, 0)
+    crashes = problem.crashes + (fault.Kind in CRASHES)
+    return replace(problem, fault=fault, crashes=crashes, ending=None)
+
+
+def add_text(fact: RecordedFact) -> RecordedFact:
+    return replace(fact, Text=f"{fact.Subject} {tell(fact.What, fact.Time, fact.Detail)}")
+
+
+def get_name(container: Container) -> str:
+    """Return the name by which users know a container, also while an update changes it."""
+    name = container.succession.name if container.succession else container.name
+    return _PASSING_NAME.sub("", name)
+
+
+def find_subject(container: Container) -> str:
+    """Return the key of a container's history, which its replacements share."""
+    labels, name = container.own_labels, get_name(container)
+    if JOB_LABEL in labels:
+        return f"job {name.removeprefix('job-').rsplit('-', 2)[0]}"
+    project, service = labels.get(f"{COMPOSE}project"), labels.get(f"{COMPOSE}service")
+    is_apart = labels.get(f"{COMPOSE}oneoff") == "True" or BACKUP_TRIAL in labels
+    if project and service and not is_apart:
+        return clean(f"{project}/{service}")
+    return clean(labels.get(_SERVICE_LABEL, "")) or name
+
+
+def make_command(*words: str) -> str:
+    """Return a command of ours to copy; words with spaces count as several."""
+    return shlex.join(["sampan", *" ".join(words).split()])
+
+
+def clean(text: str, length: int = 300) -> str:
+    """Return foreign text as one short line, without anything that steers a terminal."""
+    text = " ".join(text.splitlines()).translate(_SHOWN).rstrip()
+    return text if len(text) <= length else f"{text[: length - 1]}…"

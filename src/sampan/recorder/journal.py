@@ -1,0 +1,164 @@
+"""Turn notes into the rows of the recorder's file, and read events back. Blocks, but for `add`.
+
+Rows that the disk doesn't take wait in memory, the newest of them, for the next write.
+"""
+
+import logging
+import time
+import zlib
+from collections import deque
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+
+import msgspec
+
+from sampan.engine.causes import HEALTH_CHECK
+from sampan.engine.containers.record import Container
+from sampan.engine.events import EngineEvent, EventNote
+from sampan.errors import Unavailable
+from sampan.lib.go.gotime import NANOS, now_ns
+from sampan.lib.log import fields
+from sampan.recorder import trimming
+from sampan.recorder.alerts import is_message_key
+from sampan.recorder.delivery import AlertMessage
+from sampan.recorder.facts import Problem, find_subject
+from sampan.recorder.narrator import FactEntry, ImageVersion, Narrator, read_version
+from sampan.recorder.settings import RecorderSettings
+from sampan.recorder.store import RecorderStore, Row
+from sampan.wire.recorder.records import RunLine
+
+log = logging.getLogger(__name__)
+
+_UNWRITTEN = 5000
+_EVENTS_AT_ONCE = 500
+_EXPIRE_S = 600.0
+
+
+class RecorderJournal:
+    """`failure` says why the last write failed."""
+
+    def __init__(self, store: RecorderStore, settings: RecorderSettings) -> None:
+        self.store, self._settings = store, settings
+        self.failure = ""
+        self._narrator = Narrator(self._swap_image)
+        self._unwritten: deque[Row | FactEntry] = deque(maxlen=_UNWRITTEN)
+        self._images: dict[str, ImageVersion] = {}  # that aren't written yet
+        self._base = now_ns()  # makes the numbers of this daemon's events unique
+        self._expired_s: float | None = None
+
+    def load_state(self) -> tuple[dict[str, Problem], dict[str, AlertMessage]]:
+        """Return the open problems and the waiting messages. Raises Unavailable."""
+        problems, messages = {}, {}
+        with self.store.using() as connection:
+            for key, body in connection.execute("SELECT * FROM state ORDER BY key"):
+                if is_message_key(key):
+                    messages[key] = msgspec.json.decode(body, type=AlertMessage)
+                else:
+                    problems[key] = msgspec.json.decode(body, type=Problem)
+        self.store.saved = {**problems, **messages}
+        return problems, messages
+
+    def meet(self, containers: Sequence[Container]) -> set[str]:
+        """Learn the images of containers that are older than the file. Return the containers that
+        ended around the last write, without a record of that.
+        """
+        query = self.store.query
+        known = {name for (name,) in query("SELECT name FROM subjects WHERE image NOT NULL")}
+        present = {find_subject(one): read_version(one) for one in containers if not one.succession}
+        self._images = {name: present[name] for name in present.keys() - known}
+        for (last_s,) in query("SELECT time FROM records ORDER BY id DESC LIMIT 1"):
+            ends = {
+                one.id: one.state.finished_ns / NANOS for one in containers if not one.state.pid
+            }
+            statement = "SELECT container, time FROM records WHERE number = 0 AND time > ?"
+            recorded = set(query(statement, last_s - 60))
+            return {key for key, end_s in ends.items() - recorded if end_s > last_s - 60}
+        return set()
+
+    def narrate(self, notes: Sequence[EventNote]) -> list[FactEntry]:
+        """Queue the events among the notes, and return the facts that the notes state."""
+        entries, subjects = [], dict[str, str]()
+        for note in notes:
+            event, container = note.event, note.container
+            if event.action.startswith("exec_") and event.cause.reason == HEALTH_CHECK:
+                continue
+            try:
+                if container and container.id not in subjects:
+                    subjects[container.id] = find_subject(container)
+                if event.number:
+                    owner = event.attributes.get("container", event.actor_id)
+                    subject = subjects.get(owner) or f"{event.type} events"
+                    head = subject, event.time_ns / NANOS, self._base + event.number
+                    body = msgspec.json.encode(event)
+                    self._unwritten.append((*head, None, None, None, body, None))
+                if entry := self._narrator.tell(note):
+                    entries.append(entry)
+            except Exception:  # one odd note mustn't cost the others
+                log.exception(fields("recorder.note_lost", action=event.action))
+        return entries
+
+    def _swap_image(self, subject: str, image: ImageVersion) -> ImageVersion | None:
+        before, self._images[subject] = self._images.get(subject), image
+        with suppress(Unavailable), self.store.using() as connection:
+            statement = "SELECT image FROM subjects WHERE name = ? AND image NOT NULL"
+            for (body,) in () if before else connection.execute(statement, (subject,)):
+                before = msgspec.json.decode(body, type=ImageVersion)
+        return before
+
+    def add(self, entry: FactEntry) -> None:
+        self._unwritten.append(entry)
+
+    def is_behind(self, state: Mapping[str, object]) -> bool:
+        return bool(self._unwritten or self._images) or state != self.store.saved
+
+    def write(self, state: Mapping[str, object]) -> None:
+        """Write the queued rows and the state, and keep the file within its size."""
+        queued = self._unwritten if self._settings.keep_s else ()
+        rows = [_make_row(one) if isinstance(one, FactEntry) else one for one in queued]
+        images = [(name, msgspec.json.encode(one)) for name, one in self._images.items()]
+        try:
+            self.store.write(rows, images, state)
+            self._unwritten.clear()
+            self._images, self.failure = {}, ""
+            trimming.make_room(self.store, self._settings)
+        except Unavailable as error:
+            if not self.failure:
+                log.warning(fields("recorder.not_written", why=error.message))
+            self.failure = error.message
+
+    def add_samples(self, samples: Mapping[str, Sequence[int]]) -> None:
+        if samples and self._settings.keep_s:
+            self.store.add_samples(time.time(), samples)
+            trimming.make_room(self.store, self._settings)
+
+    def expire(self, containers: Sequence[Container]) -> None:
+        """Delete what is too old, every few minutes. Subjects that have containers stay."""
+        if self._expired_s is None or time.monotonic() - self._expired_s > _EXPIRE_S:
+            self._expired_s = time.monotonic()
+            trimming.expire(self.store, self._settings, time.time(), map(find_subject, containers))
+
+    def read_events(
+        self, after: int, span_ns: tuple[int, int], first: int
+    ) -> tuple[int, list[EngineEvent]]:
+        """Return the next events of a time span from the row `after` on, and the last row's id.
+
+        This daemon's events from the number `first` on are left out.
+        """
+        statement = """SELECT id, body FROM records WHERE id > ? AND time BETWEEN ? AND ?
+            AND number != 0 AND NOT (number >= ? AND number < ?) ORDER BY id LIMIT ?"""
+        times = span_ns[0] / NANOS - 1, span_ns[1] / NANOS + 1
+        values = after, *times, self._base + first, self._base + 10**9, _EVENTS_AT_ONCE
+        with self.store.using() as connection:
+            rows = connection.execute(statement, values).fetchall()
+            events = [msgspec.json.decode(body, type=EngineEvent) for _, body in rows]
+        found = [one for one in events if span_ns[0] <= one.time_ns <= span_ns[1]]
+        return rows[-1][0] if rows else 0, found
+
+
+def _make_row(entry: FactEntry) -> Row:
+    fact, kept = entry.fact, None
+    if entry.end and entry.end.lines is not None:
+        lines = [RunLine(one.time, one.stream, one.log) for one in entry.end.lines]
+        kept = zlib.compress(msgspec.json.encode(lines))
+    head = fact.Subject, fact.Time, 0, fact.Kind, fact.ContainerId, fact.Container
+    return *head, msgspec.json.encode(fact), kept

@@ -1,0 +1,82 @@
+"""Measure the containers' load and the disk's free space. Blocks.
+
+A look reads three files of a container's control group and its network's counters. The looks of a
+minute become one sample for each subject, with their sums and peaks.
+"""
+
+import os
+import time
+from collections.abc import Iterable, Mapping
+from contextlib import suppress
+from pathlib import Path
+
+from msgspec import Struct
+
+from sampan.engine.containers.record import Container
+from sampan.engine.containers.views.stats import read_interface_counters
+from sampan.linux.cgroup_stats import read_usage
+from sampan.linux.cgroups import CgroupLayout
+from sampan.recorder.facts import find_subject
+
+_LOW_BYTES = 10 << 30  # or a tenth of a smaller disk
+FEW_INODES = 0.02
+
+
+class DiskSpace(Struct, frozen=True):
+    free_bytes: int
+    size_bytes: int
+    free_inodes: float  # as a share of all
+
+    def is_low(self, spare_bytes: int, margin: float = 1.0) -> bool:
+        """Tell whether the disk is nearly full, even if `spare_bytes` more were freed."""
+        low_bytes = min(self.size_bytes / 10, _LOW_BYTES)
+        return (
+            self.free_bytes + spare_bytes < low_bytes * margin
+            or self.free_inodes < FEW_INODES * margin
+        )
+
+
+def measure_disk(path: Path) -> DiskSpace:
+    disk = os.statvfs(path)
+    inodes = disk.f_favail / disk.f_files if disk.f_files else 1.0
+    return DiskSpace(disk.f_bavail * disk.f_frsize, disk.f_blocks * disk.f_frsize, inodes)
+
+
+class LoadSampler:
+    """Samples have the table's units: hundredths of a percent of a core, KiB, and bytes/s."""
+
+    def __init__(self, layout: CgroupLayout) -> None:
+        self._layout = layout
+        self._counters: dict[int, tuple[float, ...]] = {}  # of the last look, by the run's start
+        self._looks: dict[str, list[tuple[int, ...]]] = {}
+
+    def look(self, runs: Iterable[tuple[Container, str]]) -> None:
+        """Measure running containers, each with its control group. A first look gives no rates."""
+        earlier, self._counters = self._counters, {}
+        found: dict[str, list[tuple[float, ...]]] = {}
+        for container, group in runs:
+            with suppress(OSError, ValueError):  # it is just ending
+                cpu_ns, memory_bytes = read_usage(self._layout, group)
+                links = read_interface_counters(container.state.pid).values()
+                traffic = sum(one.rx_bytes for one in links), sum(one.tx_bytes for one in links)
+                run = hash((container.id, container.state.started_ns))
+                now = self._counters[run] = time.monotonic(), cpu_ns / 1e5, *traffic
+                if before := earlier.get(run):
+                    span_s, *used = (max(0, a - b) for a, b in zip(now, before, strict=True))
+                    sizes = memory_bytes / 1024, container.host.Memory / 1024 or float("inf")
+                    rates = (one / span_s for one in used)
+                    found.setdefault(find_subject(container), []).append((*sizes, *rates))
+        for subject, replicas in found.items():
+            sums = (sum(column) for column in zip(*replicas, strict=True))
+            look = tuple(0 if one == float("inf") else round(one) for one in sums)
+            self._looks.setdefault(subject, []).append(look)
+
+    def take_samples(self) -> Mapping[str, tuple[int, ...]]:
+        """Return each subject's sample of the looks since the last call."""
+        samples = {}
+        for subject, looks in self._looks.items():
+            memory, limit, cpu, received, sent = zip(*looks, strict=True)
+            load = sum(cpu), max(cpu), sum(memory), max(memory), limit[-1]
+            samples[subject] = (len(looks), *load, sum(received), sum(sent))
+        self._looks = {}
+        return samples

@@ -1,0 +1,278 @@
+"""Turn events and notes into facts: what they mean for their subject, in words.
+
+A fact says only what the engine saw. An exit counts as asked for if a stop was on record, or if a
+client's signal came just before it. Runs in a worker thread, one batch at a time.
+"""
+
+import signal
+from collections.abc import Callable
+from contextlib import suppress
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from sampan.engine.causes import HEALTH_CHECK, SHUTDOWN
+from sampan.engine.containers.record import HEALTH_UNHEALTHY, RETIRED, Container
+from sampan.engine.events import EngineEvent, EventNote, RunEnd
+from sampan.lib.go.gotime import NANOS
+from sampan.lib.ids import short
+from sampan.lib.labels import ALERTS, BACKUP_TRIAL, COMPOSE
+from sampan.recorder import facts
+from sampan.recorder.facts import JOB_LABEL, clean, find_subject, make_command
+from sampan.runtime.restart import decide_at_daemon_start
+from sampan.wire.recorder.records import RecordedFact
+from sampan.wire.recorder.wording import format_bytes, format_span
+
+BACKUP, RESTORE_TEST = "the backup", "the restore test"
+_SOON_NS = 30 * NANOS  # after a signal or a lack of memory, in which an exit is its result
+_STOP_NS = 3600 * NANOS  # after which a stop signal was ignored
+_SHORT_RUN_S = 10  # runs that end sooner, again and again, are a crash loop with any status
+_KILLED = 128 + signal.SIGKILL
+_ENDING_SIGNALS = {signal.SIGINT, signal.SIGQUIT, signal.SIGKILL, signal.SIGTERM}
+_NO_WISH = {HEALTH_CHECK, SHUTDOWN}
+_PLAIN = {
+    "start": (facts.STARTED, "was started"),
+    "destroy": (facts.REMOVED, "was removed"),
+    "update": (facts.CHANGED, "had its limits changed"),
+    "pause": (facts.OTHER, "was paused"),
+    "unpause": (facts.OTHER, "was resumed"),
+}
+
+_Told = tuple[str, str, str]  # kind, what, detail
+
+
+class ImageVersion(Struct, frozen=True):
+    name: str
+    id: str
+    version: str = ""  # by the image's label
+
+
+class FactEntry(Struct, frozen=True):
+    """A fact with the log lines to keep. A quiet fault begins no problem, nor does a quiet stop
+    end one.
+    """
+
+    fact: RecordedFact
+    is_quiet: bool = False
+    end: RunEnd | None = None
+
+
+def read_version(container: Container) -> ImageVersion:
+    label = container.labels.get("org.opencontainers.image.version", "")
+    return ImageVersion(container.image_name, container.image_id, clean(label, 40))
+
+
+def name_change(old: ImageVersion, new: ImageVersion) -> str:
+    """Return "from 1.4.1 to 1.5.0", by the shortest names that tell two images apart."""
+
+    def split(image: ImageVersion) -> tuple[str, str, str]:
+        name = image.name.partition("@")[0].removeprefix("sha256:")
+        tag = name.rpartition("/")[2].partition(":")[2]
+        return name, name.removesuffix(f":{tag}"), tag
+
+    (name, repository, tag), (new_name, new_repository, new_tag) = split(old), split(new)
+    names = (tag, new_tag) if repository == new_repository and tag and new_tag else (name, new_name)
+    pairs = names, (old.version, new.version), (short(old.id), short(new.id))
+    return next((f"from {a} to {b}" for a, b in pairs if a and b and a != b), "to new settings")
+
+
+class Narrator:
+    """`swap_image` stores a subject's image and returns the one before, if there was one."""
+
+    def __init__(self, swap_image: Callable[[str, ImageVersion], ImageVersion | None]) -> None:
+        self._swap_image = swap_image
+        self._signals: dict[str, EngineEvent] = {}  # the last to each container's present run
+        self._job_ends: dict[str, RecordedFact] = {}  # of each job's last container
+
+    def tell(self, note: EventNote) -> FactEntry | None:
+        """Return the fact that a note states, if it is worth a line of a story."""
+        event, container = note.event, note.container
+        if container is None:
+            fact = self._tell_other(event)
+            return FactEntry(fact, event.attributes.get("alerts") == "false") if fact else None
+        subject = find_subject(container)
+        told = (
+            self._tell_end(container, note.end)
+            if note.end
+            else self._tell_event(subject, container, event)
+        )
+        if told is None:
+            return None
+        fact = RecordedFact(
+            Subject=subject,
+            Kind=told[0],
+            Time=event.time_ns / NANOS,
+            What=told[1],
+            Detail=told[2],
+            Container=facts.get_name(container),
+            ContainerId=event.attributes.get("new", container.id),
+            Command=make_command("why", subject),
+        )
+        if fact.Kind == facts.UPDATED:
+            fact = replace(fact, Command=_find_way_back(container))
+        if note.end and JOB_LABEL in container.own_labels:
+            self._job_ends[subject] = fact
+        return FactEntry(fact, self._is_quiet(container, fact, note.end), note.end)
+
+    def _is_quiet(self, container: Container, fact: RecordedFact, end: RunEnd | None) -> bool:
+        if fact.Kind == facts.STOPPED:  # by the engine, which doesn't make a problem go away
+            sent = self._signals.get(container.id)
+            return bool(container.succession or (sent and sent.cause.reason in _NO_WISH))
+        labels = container.own_labels
+        is_judged_elsewhere = JOB_LABEL in labels or BACKUP_TRIAL in labels or container.succession
+        is_passing = container.auto_remove or (end and end.is_attended)
+        return fact.Kind in facts.FAULTS and bool(
+            is_judged_elsewhere or is_passing or labels.get(ALERTS) == "false"
+        )
+
+    def _tell_event(self, subject: str, container: Container, event: EngineEvent) -> _Told | None:
+        action, given = event.action, event.attributes
+        if action == "kill":
+            self._signals[container.id] = event
+        elif action in {"start", "destroy"}:
+            self._signals.pop(container.id, None)
+        if container.auto_remove or JOB_LABEL in container.own_labels:
+            return None
+        if not event.number:
+            return _tell_note(container, event)
+        by = f" by {clean(event.cause.describe())}"
+        if action == "create":
+            new = read_version(container)
+            old = self._swap_image(subject, new)
+            if old and old.id != new.id:
+                return facts.UPDATED, "was updated", f" {name_change(old, new)}{by}"
+            return facts.CREATED, "was created", f" from {new.name}{by}"
+        if action == "rename" and not given["oldName"].endswith(f"_{container.name}"):
+            return facts.OTHER, "was renamed", f" from {given['oldName'][1:]}{by}"
+        if action == "stop" and container.id not in self._signals:  # between two of its runs
+            return facts.STOPPED, "was stopped", by
+        if action == "oom":
+            return facts.MEMORY, "ran out of memory", _name_limit(container)
+        return (*_PLAIN[action], by) if action in _PLAIN and not container.succession else None
+
+    def _tell_end(self, container: Container, end: RunEnd) -> _Told:
+        code, now_ns, sent = end.status.code, end.status.exited_ns, self._signals.get(container.id)
+        number = int(sent.attributes["signal"]) if sent else 0
+        age_ns = now_ns - sent.time_ns if sent else 0
+        is_signalled = age_ns < _SOON_NS and (
+            number in _ENDING_SIGNALS or (number and code == 128 + number)
+        )
+        if is_signalled or (end.is_asked and age_ns < _STOP_NS):
+            by = f" by {clean(sent.cause.describe())}" if sent else " on request"
+            if container.succession:
+                by += f" (the {'old' if container.succession.role == RETIRED else 'new'} container)"
+            return facts.STOPPED, "was killed" if number == signal.SIGKILL else "was stopped", by
+        if not end.is_seen:
+            decision = decide_at_daemon_start(
+                container.host.RestartPolicy,
+                was_running=True,
+                exit_code=code,
+                restart_count=container.restart_count,
+                stopped_by_user=False,
+            )
+            detail = ": it had ended without a record, as when the machine goes down"
+            return facts.OTHER if decision.restart else facts.EXITED, "was found down", detail
+        kind, what, detail = _tell_exit(container, end)
+        if container.succession and kind != facts.FINISHED:
+            return facts.TRIAL, what, f"{detail} (the new container)"
+        return kind, what, detail
+
+    def _tell_other(self, event: EngineEvent) -> RecordedFact | None:
+        """Return the fact about a backup, a job, or the problem of another part."""
+        action, given, subject = event.action, event.attributes, event.actor_id
+        kind = facts.FAILED if action == "open" else facts.SUCCEEDED
+        what = given.get("what", "failed" if action == "open" else "succeeded")
+        reason, command = given.get("error") or given.get("detail", ""), given.get("command", "")
+        if event.type == "backup" and (reason or action in {"save", "test"}):
+            subject, command = RESTORE_TEST if "test" in action else BACKUP, "sampan backup ls"
+            kind = facts.FAILED if reason else kind
+            what, reason = _word_backup(action, given.get("result", ""), reason)
+        elif event.type == "job":
+            subject = f"job {subject}"
+            command, run = make_command("why", subject), self._job_ends.pop(subject, None)
+            if "status" in given:
+                is_known = run and run.ContainerId == given["container"]
+                told = run.What + run.Detail if run and is_known else ""
+                reason = f"it {told or 'exited with status ' + given['status']}"
+        elif event.type == "service" and action == "update_failed":
+            kind, command = facts.SWARM_FAULT, make_command("service ps --no-trunc", subject)
+        elif event.type != "problem":
+            return None
+        return RecordedFact(
+            Subject=clean(subject),
+            Kind=kind,
+            Time=event.time_ns / NANOS,
+            What=what,
+            Detail=reason and f": {clean(reason)}",
+            ContainerId=given.get("container", ""),
+            Command=command,
+        )
+
+
+def _word_backup(action: str, result: str, reason: str) -> tuple[str, str]:
+    """Return what a backup or its test did, and the reason without a repetition of that."""
+    words = {"save": "was completed", "test": "passed", "missed": "was missed"}
+    what = "was left incomplete" if result == "incomplete" else words.get(action, "failed")
+    head, _, rest = reason.partition(": ")
+    if action == "prune-failed":
+        return "couldn't remove old backups", reason
+    return what, rest if rest and head.endswith(("failed", "missed", "incomplete")) else reason
+
+
+def _tell_note(container: Container, event: EngineEvent) -> _Told | None:
+    given = event.attributes
+    if event.action == "start_failed":
+        return facts.START_FAILED, "failed to start", f": {clean(given['reason'])}"
+    if event.action == "update_failed":
+        old = read_version(container)
+        new = ImageVersion(given.get("image", old.name), given.get("image_id", ""))
+        change = "" if new.name == old.name and not new.id else f" {name_change(old, new)}"
+        state = "the service is down" if given.get("down") else "the old version stays"
+        parts = filter(None, [clean(given["reason"]), state, clean(given.get("data", ""))])
+        return facts.UPDATE_FAILED, f"failed to update{change}", f": {'; '.join(parts)}"
+    if event.action != "health" or container.succession or container.state.manually_stopped:
+        return None
+    if given["status"] != HEALTH_UNHEALTHY:
+        return facts.HEALTHY, "became healthy", ""
+    output = clean(given["output"].strip(), 200)
+    detail = f": its health check said “{output}”" if output else ": its health check fails"
+    return facts.UNHEALTHY, "became unhealthy", detail
+
+
+def _tell_exit(container: Container, end: RunEnd) -> _Told:
+    """Word an end that nobody asked for."""
+    status, code = end.status, end.status.code
+    run_s = (status.exited_ns - container.state.started_ns) / NANOS
+    is_restarted = container.host.RestartPolicy.Name in {"always", "unless-stopped"}
+    is_looping = is_restarted and run_s < _SHORT_RUN_S and container.restart_count > 1
+    if not (code or is_looping):
+        return facts.FINISHED, "finished", " with status 0"
+    detail = f" with status {code}"
+    with suppress(ValueError):
+        detail += f" ({signal.Signals(code - 128).name})"
+    if status.oom_killed and status.exited_ns - (status.oom_ns or status.exited_ns) < _SOON_NS:
+        limit = container.host.Memory
+        if code != _KILLED:
+            return (
+                facts.OOM,
+                "exited",
+                f"{detail} after running out of memory{_name_limit(container)}",
+            )
+        if limit and status.oom_at_limit:
+            detail = f" for exceeding its memory limit of {format_bytes(limit)}"
+            return facts.OOM, "was killed", detail
+        return facts.OOM, "was killed", f" for lack of memory{_name_limit(container)}"
+    age = f"{format_span(run_s)} after its start" if run_s >= 1 else "right after its start"
+    return facts.EXITED, "exited", f"{detail}, {age}"
+
+
+def _name_limit(container: Container) -> str:
+    limit = container.host.Memory
+    return f" (its limit is {format_bytes(limit)})" if limit else " (it has no limit of its own)"
+
+
+def _find_way_back(container: Container) -> str:
+    project, _, service = find_subject(container).partition("/")
+    if f"{COMPOSE}service" in container.own_labels and service:
+        return make_command("compose -p", project, "rollback", service)
+    return ""

@@ -1,0 +1,229 @@
+"""The recorder's one task: write what has happened, look at the machine, and raise alerts.
+
+Notes wait in memory for a moment and are written together; a fault is written at once. Problems
+and waiting messages live in memory and are stored with the facts that caused them, so that alerts
+go out while the disk is full, and none is lost or repeated when the daemon restarts.
+"""
+
+import asyncio
+import logging
+import time
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from typing import TYPE_CHECKING
+
+from msgspec import field
+from msgspec.structs import replace
+
+from sampan.engine.containers.io.logs import LogReading
+from sampan.engine.containers.record import HEALTH_UNHEALTHY, Container
+from sampan.engine.containers.verb import ContainerVerb
+from sampan.engine.events import EventNote, RunEnd
+from sampan.engine.trash.store import Trash
+from sampan.errors import Unavailable
+from sampan.recorder import facts
+from sampan.recorder.alerts import Alerts
+from sampan.recorder.facts import find_subject
+from sampan.recorder.journal import RecorderJournal
+from sampan.recorder.load import FEW_INODES, DiskSpace, LoadSampler, measure_disk
+from sampan.recorder.narrator import FactEntry
+from sampan.recorder.problems import Problems
+from sampan.recorder.settings import RecorderSettings
+from sampan.recorder.store import RecorderStore
+from sampan.runtime.task_spec import ExitStatus
+from sampan.wire.recorder.records import RecordedFact
+from sampan.wire.recorder.wording import format_bytes
+
+if TYPE_CHECKING:
+    from sampan.recorder.story import Stories
+
+log = logging.getLogger(__name__)
+
+DISK = "the disk"
+GATHER_S, _PAUSE_S = 2.0, 0.1  # for ordinary notes; between two writes at least
+_NOTES_AT_ONCE = 500
+_LOOKS_IN_A_SAMPLE = 4
+_URGENT = frozenset({"oom", "start_failed", "update_failed", "health", "open", "close"})
+
+
+class Recorder(ContainerVerb, kw_only=True, dict=True):
+    settings: RecorderSettings
+    sampler: LoadSampler
+    logs: LogReading
+    trash: Trash
+    _noted: asyncio.Event = field(default_factory=asyncio.Event)
+    _urgent: asyncio.Event = field(default_factory=asyncio.Event)
+    _writing: asyncio.Lock = field(default_factory=asyncio.Lock)
+    _is_restored: bool = False
+    _looks: int = 0
+    _swarm_since_s: dict[str, float] = field(default_factory=dict)
+
+    def __post_init__(self) -> None:
+        root = self.paths.data_root
+        self.journal = RecorderJournal(RecorderStore(root / "recorder.db"), self.settings)
+        self.problems = Problems(self.settings)
+        self.alerts = Alerts(root / "alerts.json", self.workers, self.background, self._hurry)
+
+    async def run(self) -> None:
+        """Record and alert until cancelled."""
+        self.events.on_note = self._hear
+        look_s = 0.0
+        while True:
+            self._noted.clear()
+            self._urgent.clear()
+            is_due = time.monotonic() >= look_s
+            look_s = time.monotonic() + self.settings.look_s if is_due else look_s
+            try:
+                await self._work(looks=is_due)
+            except Exception:  # the boundary of the task: the next time may go better
+                log.exception("recorder failed")
+            await asyncio.sleep(_PAUSE_S)
+            is_settling = not all(one.is_announced for one in self.problems.open.values())
+            await _wait(self._noted, 0 if is_settling else look_s - time.monotonic())
+            await _wait(self._urgent, min(GATHER_S, look_s - time.monotonic()))
+
+    def _hear(self, note: EventNote) -> None:
+        self._noted.set()
+        event, end = note.event, note.end
+        is_fault = end and end.status.code and not (end.is_asked or end.is_attended)
+        is_urgent = is_fault or event.action in _URGENT or event.type == "backup"
+        if is_urgent or len(self.events.notes) > _NOTES_AT_ONCE:
+            self._urgent.set()
+
+    def _hurry(self) -> None:
+        self._noted.set()
+        self._urgent.set()
+
+    async def flush(self) -> None:
+        """Bring the file and the problems up to date, as far as the disk allows."""
+        async with self._writing:
+            await self._take_notes()
+            await self._write()
+
+    async def aclose(self) -> None:
+        await self.flush()
+        await self.workers.run(self.journal.store.close)
+
+    async def forget_logs(self, identifiers: Sequence[str] | None) -> None:
+        """Delete the kept log lines of these containers, or of all that were removed."""
+        await self.flush()
+        present = {one.id for one in self.registry.list()}
+
+        def is_doomed(identifier: str) -> bool:
+            return identifier not in present if identifiers is None else identifier in identifiers
+
+        await self.workers.run(self.journal.store.delete_logs, is_doomed)
+
+    async def _work(self, *, looks: bool) -> None:
+        async with self._writing:
+            await self._take_notes()
+            ends = await self._look() if looks else []
+            news = self.problems.announce_due(time.monotonic())
+            for end in ends + self.problems.end_reported():
+                news.append(replace(end, Time=end.Time or time.time()))
+                self.journal.add(FactEntry(news[-1]))
+            if news:  # their stories are read from the file
+                await self._write()
+            for fact in news:
+                await self._alert(fact)
+            await self._write()
+        self.alerts.deliver()
+
+    async def _take_notes(self) -> None:
+        if not self._is_restored:
+            self._is_restored, containers = True, self.registry.list()
+            self._catch_up(containers, await self.workers.run(self._restore, containers))
+        notes = self.events.notes
+        batch = [notes.popleft() for _ in range(len(notes))]
+        for entry in await self.workers.run(self.journal.narrate, batch) if batch else ():
+            self._take(entry)
+
+    def _take(self, entry: FactEntry) -> None:
+        if self.problems.take(entry, time.monotonic()):
+            self.journal.add(entry)
+
+    def _restore(self, containers: Sequence[Container]) -> set[str]:
+        """Load the state. Return the containers whose end a killed daemon didn't record. Blocks."""
+        with suppress(Unavailable):
+            problems, messages = self.journal.load_state()
+            self.problems.open.update(problems)
+            self.alerts.waiting.update(messages)
+            return self.journal.meet(containers)
+        return set()
+
+    def _catch_up(self, containers: Sequence[Container], unrecorded: set[str]) -> None:
+        """Note the faults that began while nobody recorded."""
+        unrecorded -= {note.event.actor_id for note in self.events.notes if note.end}
+        for one in containers:
+            state = one.state
+            if one.id in unrecorded and state.exit_code and not state.manually_stopped:
+                end = RunEnd(ExitStatus(state.exit_code, state.finished_ns, state.oom_killed))
+                self.events.note_end(one, replace(end, is_attended=one.config.AttachStdin))
+            health = state.health if state.pid else None
+            is_unhealthy = health and health.status == HEALTH_UNHEALTHY
+            if health and is_unhealthy and find_subject(one) not in self.problems.open:
+                output = "".join(result.output for result in health.log[-1:])
+                self.note(one, "health", status=HEALTH_UNHEALTHY, output=output)
+
+    async def _write(self) -> None:
+        state: dict[str, object] = {**self.problems.open, **self.alerts.waiting}
+        if self.journal.is_behind(state):
+            await self.workers.run(self.journal.write, state)
+
+    async def _alert(self, fact: RecordedFact) -> None:
+        log.warning("%s", facts.add_text(fact).Text)
+        if await self.alerts.has_receivers():
+            self.alerts.put(await self.open_stories().make_message(fact))
+
+    def open_stories(self) -> "Stories":
+        from sampan.recorder.story import Stories  # only engines with something to tell load it
+
+        store, calm_s = self.journal.store, self.settings.calm_s
+        return Stories(store, self.problems.open, self.logs, self.trash, calm_s)
+
+    # --- looks ------------------------------------------------------------------------------------
+
+    async def _look(self) -> list[RecordedFact]:
+        """Measure load and disk, look at the swarm, and return the ends of problems."""
+        tasks, containers = self.live.tasks, self.registry.list()
+        runs = [(one, tasks[one.id].spec.cgroup_path) for one in containers if one.id in tasks]
+        await self.workers.run(self._measure, runs, containers)
+        await self.alerts.reread()
+        self._judge_disk(await self.workers.run(measure_disk, self.paths.data_root))
+        swarm = self.events.list_swarm_faults() if self.events.list_swarm_faults else None
+        self._judge_swarm(swarm or {})
+        return self.problems.review(self.registry.list(), swarm, time.monotonic())
+
+    def _measure(self, runs: list[tuple[Container, str]], containers: Sequence[Container]) -> None:
+        self.sampler.look(runs)
+        self._looks += 1
+        with suppress(Unavailable):  # the next write says so
+            if self._looks % _LOOKS_IN_A_SAMPLE == 0:
+                self.journal.add_samples(self.sampler.take_samples())
+            self.journal.expire(containers)
+
+    def _judge_disk(self, room: DiskSpace) -> None:
+        spare_bytes = sum(self.trash.list_measured().values())  # the trash gives way by itself
+        free = f"{format_bytes(room.free_bytes)} of {format_bytes(room.size_bytes)} were free"
+        if DISK in self.problems.open:
+            if not room.is_low(spare_bytes, margin=1.25):
+                self.events.note("problem", "close", DISK, what="had room again", detail=free)
+        elif room.is_low(spare_bytes):
+            files = ", but next to no inodes" if room.free_inodes < FEW_INODES else ""
+            detail = f"{free} in {self.paths.data_root}{files}"
+            self.events.open_problem(DISK, "was nearly full", detail, "sampan system df -v")
+
+    def _judge_swarm(self, swarm: Mapping[str, RecordedFact | None]) -> None:
+        """Take the swarm's faults that have lasted longer than a restart or a deploy does."""
+        now_s, before = time.monotonic(), self._swarm_since_s
+        self._swarm_since_s = {key: before.get(key, now_s) for key in swarm if swarm[key]}
+        for subject, since_s in self._swarm_since_s.items():
+            fault, is_lasting = swarm[subject], now_s - since_s >= self.settings.calm_s / 4
+            if fault and is_lasting and subject not in self.problems.open:
+                self._take(FactEntry(fault))
+
+
+async def _wait(event: asyncio.Event, limit_s: float) -> None:
+    with suppress(TimeoutError):
+        async with asyncio.timeout(limit_s):
+            await event.wait()

@@ -1,0 +1,148 @@
+"""Make the answers of `status` and of the charts. Loaded at the first use."""
+
+import asyncio
+import json
+import logging
+import time
+from collections import defaultdict
+from collections.abc import Sequence
+from contextlib import suppress
+
+from sampan.engine.backups.coverage import BackupCoverage, BackupStatus
+from sampan.engine.events import Advice
+from sampan.errors import Unavailable
+from sampan.recorder import facts
+from sampan.recorder.facts import add_text, clean, find_subject, make_command
+from sampan.recorder.load import measure_disk
+from sampan.recorder.recorder import Recorder
+from sampan.recorder.store import STEPS_S
+from sampan.recorder.story import DAY_S, Stories
+from sampan.wire.recorder.records import (
+    EngineStatus,
+    LoadPoint,
+    LoadReport,
+    LoadSeries,
+    RecordedFact,
+    Suggestion,
+)
+from sampan.wire.recorder.wording import format_span
+
+log = logging.getLogger(__name__)
+
+_ANSWER_S = 3.0  # for another part, which may wait for a foreign disk
+_POINTS = """SELECT name, ?1 + (slot * ?2 - ?1) / ?3 * ?3 AS time, sum(cpu) / sum(count) / 100.0,
+    max(cpu_peak) / 100.0, sum(memory) / sum(count) * 1024, max(memory_peak) * 1024,
+    max(memory_limit) * 1024, sum(received) / sum(count), sum(sent) / sum(count)
+    FROM samples JOIN subjects ON id = subject WHERE step = ?2
+    AND slot IN (SELECT value FROM json_each(?4)) {} GROUP BY subject, time"""
+_OF_SOME = (
+    "AND subject IN (SELECT id FROM subjects WHERE name IN (SELECT value FROM json_each(?5)))"
+)
+
+
+async def report_status(recorder: Recorder, coverage: BackupCoverage) -> EngineStatus:
+    """Return what is wrong now, and what deserves a look."""
+    problems = [one.summarize() for one in recorder.problems.open.values()]
+    containers = [one for one in recorder.registry.list() if not one.succession]
+    running = sum(bool(one.state.pid) for one in containers)
+    disk = await recorder.workers.run(measure_disk, recorder.paths.data_root)
+    recent: list[RecordedFact] = []
+    advice = [Advice(f"Nothing is being recorded: {recorder.journal.failure}")]
+    advice = advice if recorder.journal.failure else []
+    with suppress(Unavailable):
+        recent, failed = await recorder.workers.run(_read_recent, recorder.open_stories())
+        present = {find_subject(one) for one in containers} if failed else set()
+        for one in failed:
+            if one.Subject in present and one.Subject not in recorder.problems.open:
+                age = format_span(time.time() - one.Time)
+                advice.append(Advice(f"{one.Subject} {one.What} {age} ago", one.Command))
+    backups = None
+    with suppress(TimeoutError):
+        async with asyncio.timeout(_ANSWER_S):
+            backups = await coverage.describe()
+    unsaved = [one.name for one in backups.unsaved if not one.is_excluded] if backups else []
+    advice += [*_advise_on_backups(backups), *await _advise_on_alerts(recorder)]
+    for adviser in recorder.events.advisers:
+        try:
+            async with asyncio.timeout(_ANSWER_S):
+                advice += await adviser()
+        except Exception:  # the problems must be told all the same
+            log.exception("no advice")
+    return EngineStatus(
+        Problems=sorted(problems, key=lambda one: one.Since),
+        Advice=[Suggestion(one.text, one.command) for one in advice],
+        Recent=recent,
+        Running=running,
+        Stopped=len(containers) - running,
+        DiskFree=disk.free_bytes,
+        DiskSize=disk.size_bytes,
+        LastBackup=backups.last_good.ended_ns / 1e9 if backups and backups.last_good else 0,
+        NotBackedUp=unsaved,
+    )
+
+
+def _read_recent(stories: Stories) -> tuple[list[RecordedFact], list[RecordedFact]]:
+    """Return the last day's updates and ended problems, and the failed updates that still stand."""
+    kinds = facts.UPDATED, facts.OVER
+    recent = stories.read_facts("kind IN (?, ?) AND time > ?", *kinds, time.time() - DAY_S)
+    last = "SELECT max(id) FROM records WHERE number = 0 AND kind IN (?1, ?2) GROUP BY subject"
+    failed = stories.read_facts(f"id IN ({last}) AND kind = ?1", facts.UPDATE_FAILED, facts.UPDATED)
+    return [add_text(one) for one in recent[-100:]], failed
+
+
+def _advise_on_backups(backups: BackupStatus | None) -> list[Advice]:
+    if backups is None:
+        return [Advice("The backups' state is unknown: a mounted folder doesn't answer")]
+    lacking = [one for one in backups.unsaved if not one.is_excluded]
+    names = [
+        f"volume {one.name if len(one.name) < 64 else one.name[:12]}" if one.is_volume else one.name
+        for one in lacking[:4]
+    ]
+    listed = clean(", ".join(names)) + (f" and {len(lacking) - 4} more" if lacking[4:] else "")
+    if not backups.has_repository:
+        text = "No backup is set up" + (listed and f", so this is in none: {listed}")
+        return [Advice(text, "sampan backup --to FOLDER")]
+    return [Advice(f"No backup has {listed}", "sampan backup --dry-run")] if lacking else []
+
+
+async def _advise_on_alerts(recorder: Recorder) -> list[Advice]:
+    """Return what keeps alerts from arriving."""
+    try:
+        receivers = await recorder.alerts.describe()
+    except Unavailable as error:
+        return [Advice(f"Alerts may get lost: {error.message}")]
+    advice = []
+    for one in receivers:
+        if one.Error:
+            text = f"{one.Address} isn't reached ({one.Waiting} alerts wait): {one.Error}"
+            advice.append(Advice(text, make_command("alerts test", one.Id)))
+    if all(one.Kind == "heartbeat" for one in receivers):
+        advice.append(Advice("Nobody gets alerts", "sampan alerts add URL"))
+    return advice
+
+
+async def report_load(
+    recorder: Recorder, subjects: Sequence[str], span_s: tuple[float, float], points: int
+) -> LoadReport:
+    """Return at most that many points of the subjects' load; without subjects, of all."""
+    now_s = time.time()
+    since_s, until_s = max(span_s[0], now_s - recorder.settings.keep_s), min(span_s[1], now_s)
+    kept = [step for step, kept_s in STEPS_S.items() if now_s - kept_s <= since_s + step]
+    wanted_s = max(1, until_s - since_s) / points
+    slot_s = max([one for one in kept if one <= wanted_s] or kept[:1])
+    step_s = slot_s * max(1, round(wanted_s / slot_s + 0.45))
+    first_s = (int(until_s) // slot_s + 1) * slot_s - step_s * max(
+        1, round((until_s - since_s) / step_s)
+    )
+    slots = json.dumps(list(range(first_s // slot_s, int(until_s) // slot_s + 1)))
+    values = first_s, slot_s, step_s, slots, *([json.dumps(subjects)] if subjects else [])
+    statement = _POINTS.format(_OF_SOME if subjects else "")
+    rows = await recorder.workers.run(recorder.journal.store.query, statement, *values)
+    names = defaultdict[str, list[str]](list)
+    for container in recorder.registry.list():
+        names[find_subject(container)] += [] if container.succession else [container.name]
+    found: dict[str, list[LoadPoint]] = {name: [] for name in subjects}
+    for name, *point in rows:
+        found.setdefault(name, []).append(LoadPoint(*point))
+    series = [LoadSeries(name, names[name], found[name]) for name in sorted(found)]
+    return LoadReport(first_s, int(until_s), step_s, series)

@@ -1,0 +1,107 @@
+"""The recorder's routes. wire/recorder/records.py has their answers.
+
+    GET /sampan/status
+    GET /sampan/history?name=&since=&until=&limit=    a story with its last `limit` facts
+    GET /sampan/history/log?name=&number=             the kept lines of a run; by default the last
+    GET /sampan/load?name=&since=&until=&points=      `name` repeats; without it, all subjects
+    GET, POST, DELETE /sampan/alerts?id=              receivers;  POST /sampan/alerts/test?id=
+
+Each reads after a flush, so that it knows all that has happened. Their code is loaded on demand.
+"""
+
+import time
+from collections.abc import AsyncIterator
+from contextlib import suppress
+from typing import TYPE_CHECKING
+
+from aiohttp import web
+from msgspec.structs import replace
+
+from sampan.engine.backups.coverage import BackupCoverage
+from sampan.engine.events import EngineEvent
+from sampan.errors import InvalidArgument, Unavailable
+from sampan.lib.structs import Collaborator
+from sampan.recorder.delivery import AlertReceiver
+from sampan.recorder.recorder import Recorder
+from sampan.server.call import EngineCall
+from sampan.server.routers.events import parse_moment_ns
+from sampan.server.routes import EngineRoute, answer, with_body
+from sampan.wire.recorder.records import ReceiverRequest
+
+if TYPE_CHECKING:
+    from sampan.recorder.story import Stories
+
+_MOST_POINTS = 1500
+
+
+class RecorderRouter(Collaborator, kw_only=True):
+    recorder: Recorder
+    backups: BackupCoverage
+
+    def routes(self) -> list[EngineRoute]:
+        alerts = self.recorder.alerts
+
+        def add(_call: EngineCall, asked: ReceiverRequest) -> object:
+            return alerts.add(AlertReceiver(asked.URL.strip(), asked.Heartbeat))
+
+        return [
+            answer("GET /sampan/status", self._tell_status),
+            answer("GET /sampan/history", self._tell_story),
+            answer("GET /sampan/history/log", self._read_log),
+            EngineRoute("GET", "/sampan/load", self._send_load),
+            answer("GET /sampan/alerts", lambda _: alerts.describe()),
+            answer("POST /sampan/alerts", with_body(ReceiverRequest, add), 201),
+            answer("DELETE /sampan/alerts", lambda call: alerts.remove(call.text("id")), 204),
+            answer("POST /sampan/alerts/test", lambda call: alerts.test(call.text("id"))),
+        ]
+
+    async def _open_stories(self) -> "Stories":
+        await self.recorder.flush()
+        return self.recorder.open_stories()
+
+    async def _tell_status(self, _call: EngineCall) -> object:
+        from sampan.recorder.reports import report_status
+
+        await self.recorder.flush()
+        return await report_status(self.recorder, self.backups)
+
+    async def _tell_story(self, call: EngineCall) -> object:
+        stories, limit = await self._open_stories(), max(1, call.integer("limit") or 200)
+        story = await stories.tell(await stories.find_subject(call.text("name")), *_read_span(call))
+        return replace(story, Facts=story.Facts[-limit:])
+
+    async def _read_log(self, call: EngineCall) -> object:
+        stories, name = await self._open_stories(), call.text("name")
+        number = min(abs(call.integer("number") or 0), 2**62)
+        return await stories.read_log(await stories.find_subject(name), name, number)
+
+    async def _send_load(self, call: EngineCall) -> web.Response:
+        from sampan.recorder.reports import report_load
+
+        stories, (since_s, until_s) = await self._open_stories(), _read_span(call)
+        points = call.integer("points") or 60
+        if not 0 < points <= _MOST_POINTS:
+            raise InvalidArgument(f"points must be between 1 and {_MOST_POINTS}")
+        subjects = [await stories.find_subject(name) for name in call.texts("name")]
+        until_s = until_s or time.time()
+        span_s = since_s if call.text("since") else until_s - 3600, until_s
+        return call.reply_plain(await report_load(self.recorder, subjects, span_s, points))
+
+    async def read_events(
+        self, span_ns: tuple[int, int], first: int
+    ) -> AsyncIterator[list[EngineEvent]]:
+        """Yield the recorded events of a time span, but not this daemon's from `first` on."""
+        recorder, after = self.recorder, -1
+        await recorder.flush()
+        with suppress(Unavailable):  # clients get the newer events all the same
+            while after:
+                read = recorder.journal.read_events
+                after, events = await recorder.workers.run(read, after, span_ns, first)
+                yield events
+
+
+def _read_span(call: EngineCall) -> tuple[float, float]:
+    since_ns, until_ns = (parse_moment_ns(call.text(name)) or 0 for name in ("since", "until"))
+    if 0 < until_ns < since_ns:
+        raise InvalidArgument("`since` time cannot be after `until` time")
+    return min(since_ns, 2**63) / 1e9, min(until_ns, 2**63) / 1e9

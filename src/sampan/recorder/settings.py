@@ -1,0 +1,46 @@
+"""The daemon's setting `recorder`."""
+
+from collections.abc import Mapping
+
+from msgspec import Struct
+
+from sampan.errors import InvalidArgument
+from sampan.lib.go.goduration import parse_duration_ns
+from sampan.lib.labels import tidy_span
+from sampan.lib.units import parse_size_bytes
+
+_DEFAULTS = {"keep": "30d", "max": "50m", "calm": "5m"}
+
+
+class RecorderSettings(Struct, frozen=True):
+    """A problem is over after `calm_s` without a fault; the shorter waits are parts of that."""
+
+    keep_s: float
+    max_bytes: int
+    calm_s: float
+
+    @property
+    def look_s(self) -> float:
+        """The pause between two looks at the load, the disk and the open problems."""
+        return min(15.0, self.calm_s / 8)
+
+    @property
+    def settle_s(self) -> float:
+        """The delay of an exit's alert, in which a crash loop shows."""
+        return min(5.0, self.calm_s / 2)
+
+
+def parse_recording(setting: Mapping[str, str]) -> RecorderSettings:
+    """Parse the setting. Raises InvalidArgument."""
+    given = {**_DEFAULTS, **setting}
+    try:
+        keep_s, calm_s = (parse_duration_ns(tidy_span(given[k])) / 1e9 for k in ("keep", "calm"))
+        found = RecorderSettings(keep_s, parse_size_bytes(given["max"]), calm_s)
+    except ValueError:
+        found = None
+    if not found or len(given) > len(_DEFAULTS) or found.max_bytes < 10 << 20 or found.calm_s < 1:
+        raise InvalidArgument(
+            f"invalid recorder setting {', '.join(map('='.join, setting.items()))}",
+            hint="it has keep (30d; 0 keeps no history), max (50m; at least 10m) and calm (5m)",
+        )
+    return found

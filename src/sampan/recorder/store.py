@@ -1,0 +1,149 @@
+"""The recorder's SQLite file. All methods block, and any thread may call them.
+
+    records    events (`number` > 0) and facts, in the order of their arrival, with kept log lines
+    subjects   each subject's image, and its first and last sign of life
+    samples    the load, summed into slots of a minute, ten minutes and an hour
+    state      open problems and waiting messages
+
+Nothing here is needed to run a container. So a damaged file is replaced by an empty one, and every
+failure is an `Unavailable` that the recorder outlives.
+"""
+
+import logging
+import os
+import sqlite3
+import time
+import zlib
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from pathlib import Path
+from threading import RLock
+from typing import Any
+
+import msgspec
+
+from sampan.errors import Unavailable
+from sampan.lib.log import fields
+from sampan.lib.sqlitespare import reserve_log
+
+log = logging.getLogger(__name__)
+
+VERSION = 1
+STEPS_S = {60: 12 * 3600, 600: 3 * 86400, 3600: 10**10}  # of samples, and how long each is kept
+_LOG_BYTES = 1 << 20  # reserved, so that the first faults on a full disk are recorded
+_SETUP = f"""
+PRAGMA locking_mode = EXCLUSIVE; PRAGMA auto_vacuum = INCREMENTAL; PRAGMA journal_mode = WAL;
+PRAGMA synchronous = NORMAL; PRAGMA secure_delete = ON; PRAGMA cache_size = -128;
+PRAGMA wal_autocheckpoint = 100; PRAGMA journal_size_limit = {_LOG_BYTES}
+"""
+_SCHEMA = f"""
+BEGIN;
+CREATE TABLE records (id INTEGER PRIMARY KEY, subject TEXT, time REAL, number INTEGER, kind TEXT,
+    container TEXT, name TEXT, body BLOB, log BLOB);
+CREATE INDEX facts_of_subject ON records (subject) WHERE number = 0;
+CREATE INDEX facts_of_kind ON records (kind, time) WHERE number = 0;
+CREATE TABLE subjects (id INTEGER PRIMARY KEY, name TEXT UNIQUE, first REAL, last REAL, image BLOB);
+CREATE TABLE samples (step, slot, subject, count, cpu, cpu_peak, memory, memory_peak, memory_limit,
+    received, sent, PRIMARY KEY (step, slot, subject)) WITHOUT ROWID;
+CREATE TABLE state (key TEXT PRIMARY KEY, body BLOB);
+PRAGMA user_version = {VERSION};
+COMMIT
+"""
+_ADD_RECORD = "INSERT INTO records VALUES (NULL, ?, ?, ?, ?, ?, ?, ?, ?)"
+_TOUCH = """INSERT INTO subjects VALUES (NULL, ?1, ?2, ?2, ?3) ON CONFLICT (name)
+    DO UPDATE SET last = ?2, image = coalesce(?3, image)"""
+_ADD_SAMPLE = """INSERT INTO samples
+    SELECT ?1, ?2 / ?1, id, ?4, ?5, ?6, ?7, ?8, ?9, ?10, ?11 FROM subjects WHERE name = ?3
+    ON CONFLICT DO UPDATE SET count = count + ?4, cpu = cpu + ?5, cpu_peak = max(cpu_peak, ?6),
+    memory = memory + ?7, memory_peak = max(memory_peak, ?8), memory_limit = ?9,
+    received = received + ?10, sent = sent + ?11"""
+# The others mean that the file isn't what we wrote.
+_PASSING = ("FULL", "IOERR", "CANTOPEN", "BUSY", "LOCKED", "READONLY", "NOMEM", "PERM")
+
+Row = tuple[object, ...]
+
+
+class RecorderStore:
+    """`saved` is the state as the file has it."""
+
+    def __init__(self, path: Path) -> None:
+        self.path = path
+        self.saved: Mapping[str, object] = {}
+        self._lock = RLock()
+        self._connection: sqlite3.Connection | None = None
+
+    @contextmanager
+    def using(self) -> Iterator[sqlite3.Connection]:
+        """Lend the connection for one transaction. Raises Unavailable."""
+        with self._lock:
+            try:
+                with self._connection or self._connect() as connection:
+                    yield connection
+            except (sqlite3.Error, OSError, msgspec.DecodeError, zlib.error) as error:
+                code = getattr(error, "sqlite_errorname", "").removeprefix("SQLITE_")
+                if not (isinstance(error, OSError) or code.startswith(_PASSING)):
+                    log.error(fields("recorder.damaged", path=self.path, why=error))
+                    self.close()
+                    self.saved = {}
+                    for suffix in ("-wal", ""):
+                        Path(f"{self.path}{suffix}").unlink(missing_ok=True)
+                raise Unavailable(f"the recorder's file {self.path}: {error}") from error
+
+    def _connect(self) -> sqlite3.Connection:
+        os.close(os.open(self.path, os.O_CREAT | os.O_CLOEXEC, 0o600))
+        self._connection = sqlite3.connect(self.path, check_same_thread=False, timeout=0.1)
+        try:
+            self._connection.executescript(_SETUP)
+            version = self._connection.execute("PRAGMA user_version").fetchone()[0]
+            if version > VERSION:
+                raise OSError("a newer Sampan has written it")  # noqa: TRY301 - closed below
+            if not version:
+                self._connection.executescript(_SCHEMA)
+            reserve_log(self.path, _LOG_BYTES)
+        except BaseException:
+            self.close()
+            raise
+        return self._connection
+
+    def close(self) -> None:
+        with self._lock:
+            if self._connection is not None:
+                self._connection.close()
+            self._connection = None
+
+    # Any: SQLite's values.
+    def query(self, statement: str, *values: object) -> list[Any]:
+        with self.using() as connection:
+            return connection.execute(statement, values).fetchall()
+
+    def write(
+        self, records: Sequence[Row], images: Sequence[Row], state: Mapping[str, object]
+    ) -> None:
+        """Add records and subjects' images, and bring the stored state up to date: all or none."""
+        with self.using() as connection:
+            connection.executemany(_ADD_RECORD, records)
+            names = dict.fromkeys(row[0] for row in records) | {row[0]: row[1] for row in images}
+            connection.executemany(_TOUCH, [(key, time.time(), names[key]) for key in names])
+            changed = [key for key in state if state[key] is not self.saved.get(key)]
+            bodies = [(key, msgspec.json.encode(state[key])) for key in changed]
+            connection.executemany("INSERT OR REPLACE INTO state VALUES (?, ?)", bodies)
+            gone = zip(self.saved.keys() - state.keys(), strict=True)
+            connection.executemany("DELETE FROM state WHERE key = ?", gone)
+        self.saved = state
+
+    def add_samples(self, now_s: float, samples: Mapping[str, Sequence[int]]) -> None:
+        """Add each subject's sums and peaks, in the order of the table, to the present slots."""
+        rows = [(step, int(now_s), name, *samples[name]) for step in STEPS_S for name in samples]
+        with self.using() as connection:
+            connection.executemany(_TOUCH, [(name, now_s, None) for name in samples])
+            connection.executemany(_ADD_SAMPLE, rows)
+
+    def delete_logs(self, is_doomed: Callable[[str], bool]) -> None:
+        """Delete the kept lines of containers, by their id, and leave no trace in the files."""
+        with self._lock:
+            rows = self.query("SELECT id, container FROM records WHERE log NOT NULL")
+            with self.using() as connection:
+                doomed = [(key,) for key, container in rows if is_doomed(container)]
+                connection.executemany("UPDATE records SET log = NULL WHERE id = ?", doomed)
+            self.query("PRAGMA wal_checkpoint(TRUNCATE)")
+            reserve_log(self.path, _LOG_BYTES)

@@ -1,0 +1,99 @@
+"""Keep the recorder's file within its age and its size.
+
+When the file is full, whoever takes the most room loses its oldest records. All short-lived
+subjects count as one, and among them those of the heaviest image lose first: so a loop of
+containers with random names pushes out only itself. Samples get half of the file at most.
+"""
+
+import json
+from collections import Counter
+from collections.abc import Iterable
+from itertools import accumulate
+from sqlite3 import Connection
+
+from sampan.lib.sqlitespare import PAGE_BYTES, RESERVED_BYTES
+from sampan.recorder.settings import RecorderSettings
+from sampan.recorder.store import STEPS_S, RecorderStore
+
+_SHORT_LIVED_S = 600
+_SAMPLE_BYTES = 40
+_SIZE = "length(body) + coalesce(length(log), 0) + 200"  # with its row and its share of indexes
+_SIZES = f"""SELECT subject, size, coalesce(last - first, 0) < ?, image FROM
+    (SELECT subject, sum({_SIZE}) AS size FROM records GROUP BY subject)
+    LEFT JOIN subjects ON name = subject"""  # noqa: S608 - constants
+_OF_SUBJECTS = "subject IN (SELECT value FROM json_each(?))"
+
+
+def expire(
+    store: RecorderStore, settings: RecorderSettings, now_s: float, present: Iterable[str]
+) -> None:
+    """Delete what is too old, and thin out the samples. The `present` subjects stay known."""
+    oldest_s = now_s - settings.keep_s
+    with store.using() as connection:
+        connection.execute("DELETE FROM records WHERE time < ?", (oldest_s,))
+        # A clock that was ahead has written these: their time begins anew.
+        connection.execute("UPDATE records SET time = ?1 WHERE time > ?1 + 60", (now_s,))
+        for step_s, kept_s in STEPS_S.items():
+            slot = max(oldest_s, now_s - kept_s) // step_s
+            for side, edge in ("<", slot), (">", now_s // step_s + 1):
+                statement = f"DELETE FROM samples WHERE step = ? AND slot {side} ?"  # noqa: S608
+                connection.execute(statement, (step_s, edge))
+        connection.execute(
+            "DELETE FROM subjects WHERE last < ? AND name NOT IN (SELECT value FROM json_each(?))",
+            (oldest_s - 3600, json.dumps(list(present))),
+        )
+
+
+def make_room(store: RecorderStore, settings: RecorderSettings) -> None:
+    """Delete records until they fit, a little at a time so that readers get their turn."""
+    limit_bytes = settings.max_bytes * 9 // 10 - RESERVED_BYTES  # the rest is for the log's file
+    while True:
+        with store.using() as connection:
+            pages = _read_number(connection, "PRAGMA page_count")
+            used = pages - _read_number(connection, "PRAGMA freelist_count")
+            if used * PAGE_BYTES <= limit_bytes or not _cut(connection, limit_bytes):
+                if pages * PAGE_BYTES > limit_bytes * 21 // 20:
+                    connection.executescript("PRAGMA incremental_vacuum")
+                return
+
+
+def _cut(connection: Connection, limit_bytes: int) -> bool:
+    """Delete about a twelfth of the file; return False if there was nothing to delete."""
+    tiers = "SELECT count(*), step, min(slot), max(slot) FROM samples GROUP BY step"
+    found = connection.execute(tiers).fetchall()
+    if sum(row[0] for row in found) * _SAMPLE_BYTES > limit_bytes // 2:
+        _, step_s, first, last = max(found)
+        statement = "DELETE FROM samples WHERE step = ? AND slot <= ?"
+        return connection.execute(statement, (step_s, first + (last - first) // 4)).rowcount > 0
+    subjects = json.dumps(_choose_subjects(connection))
+    statement = f"SELECT id, {_SIZE} FROM records WHERE {_OF_SUBJECTS} ORDER BY id"  # noqa: S608 - constants
+    rows = connection.execute(statement, (subjects,)).fetchall()
+    sums = list(accumulate(size for _, size in rows))
+    if not sums:
+        return False
+    last = rows[sum(one < min(sums[-1] / 2, limit_bytes / 12) for one in sums)][0]
+    connection.execute(f"DELETE FROM records WHERE id <= ? AND {_OF_SUBJECTS}", (last, subjects))  # noqa: S608
+    connection.execute(
+        "DELETE FROM subjects WHERE last - first < ? AND name NOT IN (SELECT subject FROM records)"
+        " AND id NOT IN (SELECT subject FROM samples)",
+        (_SHORT_LIVED_S,),
+    )
+    return True
+
+
+def _choose_subjects(connection: Connection) -> list[str]:
+    """Return the subjects that are to lose their oldest records."""
+    rows = connection.execute(_SIZES, (_SHORT_LIVED_S,)).fetchall()
+    lasting = [(size, subject) for subject, size, is_short_lived, _ in rows if not is_short_lived]
+    passing = [row for row in rows if row[2]]
+    images = Counter[bytes | None]()
+    for _, size, _, image in passing:
+        images[image] += size
+    if lasting and max(lasting)[0] > images.total():
+        return [max(lasting)[1]]
+    heavy = [image for image, size in images.most_common(1) if size > images.total() / 2]
+    return [subject for subject, _, _, image in passing if image in heavy or not heavy]
+
+
+def _read_number(connection: Connection, statement: str) -> int:
+    return int(connection.execute(statement).fetchone()[0])

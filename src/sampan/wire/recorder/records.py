@@ -1,0 +1,114 @@
+"""The answers of the recorder's routes. Docker lacks them.
+
+Times are Unix seconds. A *subject* is what a history belongs to: `project/service`, a swarm's
+service, a container's name, or words such as `job nightly` and `the backup`.
+"""
+
+from msgspec import Struct
+
+from sampan.wire.codec import Wire
+
+
+class RecordedFact(Wire, frozen=True, kw_only=True):
+    """A thing that happened. It reads: `Subject` `What` at `Time` `Detail` (wording.py).
+
+    A problem is its latest fault, with the time of the first in `Since`. `Text` is the sentence in
+    the engine's time zone. With `Log` not 0 the last lines of a run were kept under that number.
+    """
+
+    Subject: str
+    Kind: str  # recorder/facts.py
+    Time: float
+    What: str
+    Detail: str = ""
+    Container: str = ""
+    ContainerId: str = ""
+    Command: str = ""  # that helps, or that goes back
+    Since: float = 0.0
+    Problem: "RecordedFact | None" = None  # that a fact of the kind `over` ends
+    Log: int = 0
+    Text: str = ""
+
+
+class Suggestion(Wire, frozen=True):
+    Text: str
+    Command: str = ""
+
+
+class EngineStatus(Wire, frozen=True, kw_only=True):
+    """`Recent` has the last day's updates and ended problems; `LastBackup` is 0 for none."""
+
+    Problems: list[RecordedFact]
+    Advice: list[Suggestion]
+    Recent: list[RecordedFact]
+    Running: int
+    Stopped: int
+    DiskFree: int
+    DiskSize: int
+    LastBackup: float
+    NotBackedUp: list[str]
+
+
+class SubjectStory(Wire, frozen=True, kw_only=True):
+    """The most important fact, what came before it, and all facts: the newest last."""
+
+    Subject: str
+    Headline: RecordedFact | None = None
+    Context: str = ""
+    Now: str = ""
+    Facts: list[RecordedFact] = []
+    Lines: list[str] = []
+    Advice: list[Suggestion] = []
+
+
+class RunLine(Wire, frozen=True):
+    """A kept line of a run's log; `Time` is in RFC 3339."""
+
+    Time: str
+    Stream: str
+    Text: str
+
+
+class LoadPoint(Struct, frozen=True, array_like=True, gc=False):
+    """Means and peaks from `Time` on, summed over replicas: percent of a core, bytes, bytes/s."""
+
+    Time: int
+    Cpu: float
+    CpuPeak: float
+    Memory: int
+    MemoryPeak: int
+    MemoryLimit: int  # 0: none
+    Received: int
+    Sent: int
+
+
+class LoadSeries(Wire, frozen=True):
+    """A subject's load, with its present containers. Times in which nothing ran have no point."""
+
+    Subject: str
+    Containers: list[str]
+    Points: list[LoadPoint]
+
+
+class LoadReport(Wire, frozen=True):
+    """Points lie `Step` seconds apart, the first at `Since`."""
+
+    Since: int
+    Until: int
+    Step: int
+    Series: list[LoadSeries]
+
+
+class ReceiverRequest(Wire, frozen=True):
+    URL: str = ""
+    Heartbeat: bool = False
+
+
+class ReceiverView(Wire, frozen=True):
+    """A receiver of alerts. `Address` has no secrets; `Error` is that of the last attempt."""
+
+    Id: str
+    Kind: str  # webhook, apprise or heartbeat
+    Address: str
+    Waiting: int
+    Error: str

@@ -1,0 +1,40 @@
+"""Put recorded facts into words, in the reader's time zone. The command line loads this too."""
+
+import time
+
+_DAY_S = 86400
+
+
+def format_moment(moment_s: float, word: str = "at") -> str:
+    """Return "at 03:12", "yesterday at 03:12" or "on 3 Nov at 03:12"; `word` may be "since"."""
+    then, today = time.localtime(moment_s), time.localtime()
+    clock = time.strftime("%H:%M", then)
+    if then[:3] == today[:3]:
+        return f"{word} {clock}"
+    day = f"{then.tm_mday} {time.strftime('%b', then)}"
+    if then[:3] == time.localtime(time.mktime((*today[:3], 12, 0, 0, 0, 0, -1)) - _DAY_S)[:3]:
+        day = "yesterday"
+    elif word == "at":
+        day = f"on {day}"
+    return f"{day} at {clock}" if word == "at" else f"{word} {day} {clock}"
+
+
+def format_span(span_s: float) -> str:
+    """Return a duration in its largest unit that keeps two of them: "40 s", "7 min", "3 days"."""
+    for unit_s, unit in ((_DAY_S, "days"), (3600, "h"), (60, "min")):
+        if span_s >= 2 * unit_s:
+            return f"{round(span_s / unit_s)} {unit}"
+    return f"{max(1, round(span_s))} s"
+
+
+def format_bytes(size: float) -> str:
+    """Return a size in the binary units of `--memory 256m` and `df -h`: "256 MB"."""
+    units = ["B", "kB", "MB", "GB", "TB"]
+    while size >= 999.5 and len(units) > 1:
+        size, units = size / 1024, units[1:]
+    return f"{size:.{size < 99.95:d}f}".removesuffix(".0") + f" {units[0]}"
+
+
+def tell(what: str, moment_s: float, detail: str, context: str = "") -> str:
+    """Return a fact's sentence without its subject: "was killed at 03:12 for ...; 40 s earlier"."""
+    return f"{what} {format_moment(moment_s)}{detail}" + (context and f"; {context}")

@@ -1,0 +1,51 @@
+"""A webhook that keeps the alerts it gets, and can be away."""
+
+import json
+import threading
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+
+from integration.harness import eventually
+
+
+class Inbox:
+    """`messages` are the bodies that were taken, each with its `path`; `status` is the answer."""
+
+    def __init__(self):
+        self.messages, self.calls, self.status = [], [], 200
+        inbox = self
+
+        class Handler(BaseHTTPRequestHandler):
+            def do_POST(self):
+                body = self.rfile.read(int(self.headers["Content-Length"] or 0))
+                status = inbox.status
+                inbox.calls.append((self.command, self.path))
+                if status == 200 and body:
+                    inbox.messages.append({**json.loads(body), "path": self.path})
+                self.send_response(status)
+                self.send_header("Content-Length", "0")
+                self.end_headers()
+
+            do_GET = do_POST
+
+            def log_message(self, *_):
+                pass
+
+        self._server = ThreadingHTTPServer(("127.0.0.1", 0), Handler)
+        self.host = f"127.0.0.1:{self._server.server_port}"
+        self.url = f"http://{self.host}/hook"
+
+    def __enter__(self):
+        threading.Thread(target=self._server.serve_forever, args=(0.05,), daemon=True).start()
+        return self
+
+    def __exit__(self, *_):
+        self._server.shutdown()
+        self._server.server_close()
+
+    def list_about(self, subject, event=None):
+        found = [one for one in self.messages if one.get("subject") == subject]
+        return [one for one in found if event in {None, one["event"]}]
+
+    def await_one(self, subject, event="problem", *, after=0):
+        """Return the subject's message of that kind that follows the first `after` ones."""
+        return eventually(lambda: self.list_about(subject, event)[after:])[0]

@@ -1,0 +1,218 @@
+"""The recorder of a real engine, through its clients: a short night, and single cases."""
+
+import json
+import os
+import random
+import signal
+import time
+
+import pytest
+
+from bench.reliability import nights, power_cut
+from integration.harness import BUSYBOX, eventually
+from integration.recorder.inbox import Inbox
+from integration.small_disk import SmallDisk
+from programs import program
+
+pytestmark = pytest.mark.timeout(300)
+
+
+@pytest.fixture(scope="module")
+def night():
+    with nights.open_night() as opened:
+        yield opened
+
+
+@pytest.fixture
+def engine(night):
+    yield night.engine
+    night.inbox.status = 200
+    night.engine.remove_containers()
+
+
+def read_files(engine):
+    return b"".join(file.read_bytes() for file in (engine.home / "data").glob("recorder.db*"))
+
+
+def read_problems(engine):
+    return {one["Subject"]: one for one in engine.call("GET", "/sampan/status")["Problems"]}
+
+
+def test_each_fault_gives_one_alert_and_ordinary_work_none(night):
+    slow = {nights.failed_backup, nights.backup_and_test, nights.full_disk}
+    slow |= {
+        nights.broken_deploy,
+        nights.broken_automatic_update,
+        nights.hungry_automatic_update,
+        nights.automatic_update,
+    }
+    plan = [one for one in nights.FAULTS + nights.WORKS if one not in slow]
+    assert nights.live_through(night, plan, random.Random(1)).faults == []
+
+
+def test_status_and_why_tell_of_a_crash_after_an_update(night, engine):
+    night.compose("shop", "1.4.1", nights.IDLE, "up", "-d")
+    night.compose(
+        "shop", "1.5.0", r"printf '\033[31mno \033]0;title\007config\n'; exit 3", "up", "-d"
+    )
+    message = night.inbox.await_one("shop/web")
+    assert message["lines"] == ["1.5.0", "no ]0;titleconfig"]
+    eventually(lambda: read_problems(engine)["shop/web"]["Kind"] == "crash-loop")
+    status = engine.sampan("status", check=False)
+    assert (status.returncode, status.stdout.splitlines()[0]) == (1, "1 problem")
+    assert "→ sampan why shop/web" in status.stdout
+    told = engine.sampan("why", "web", check=False)  # other projects had a `web` too, or none
+    assert "shop/web" in told.stdout + told.stderr
+    first, *rest = engine.sampan("why", "shop-web-1").stdout.splitlines()
+    assert "earlier it was updated from 1.4.1 to 1.5.0 by " in first
+    assert rest[-1].endswith("sampan compose -p shop rollback web")
+    before = json.loads(engine.sampan("why", "--format=json", "shop/web").stdout)["Facts"][1][
+        "Time"
+    ]
+    early = engine.sampan("why", "--until", f"{before + 0.001:.4f}", "shop/web").stdout
+    assert early.startswith("shop/web was started at ")
+
+    engine.sampan("compose", "-p", "shop", "rollback", "web")
+    assert "recovered" in night.inbox.await_one("shop/web", "resolved")["text"]
+    assert "was in a crash loop" in engine.sampan("status").stdout
+
+
+def test_events_outlive_the_daemon_with_their_causes_and_without_probes(engine):
+    since = f"--since={time.time():.3f}"
+    engine.start_idle("probed", "--health-cmd", "true", "--health-interval", "50ms")
+    engine.wait_for("probed", lambda state: len(state["Health"]["Log"]) > 1)
+    engine.docker("exec", "probed", "true")
+    engine.docker("stop", "-t0", "probed")
+    engine.restart(signal.SIGTERM)
+    engine.sampan("rm", "probed")
+
+    def list_events(client, *words):
+        return client("events", since, f"--until={time.time():.3f}", "-f=container=probed", *words)
+
+    actions = list_events(engine.docker, "--format={{.Action}}").stdout.splitlines()
+    assert [one for one in actions if one != "kill"] == [
+        *("create", "start", "health_status: healthy"),
+        *("exec_create: true", "exec_start: true", "exec_die", "die", "stop", "destroy"),
+    ]
+    lines = list_events(engine.sampan, "--who", "--format={{.Action}}={{.Who}}").stdout
+    who = dict(line.split("=") for line in lines.splitlines())
+    assert who["stop"].endswith("root (docker)")
+    assert who["destroy"].endswith("root (sampan)")
+    assert (who["die"], who["health_status: healthy"]) == ("", "its health check")
+    assert "who" not in list_events(engine.docker, "--format=json").stdout
+
+
+def test_logs_of_ended_runs_are_kept_until_the_trash_is_emptied(engine):
+    noise = os.urandom(300).hex()
+    script = "seq 300; echo $SECRET | tr a-f A-F >&2"
+    for name, *flags in (
+        ["kept"],
+        ["stays"],
+        ["passing", "--rm"],
+        ["private", "-l=org.sampan.trash=no"],
+    ):
+        engine.docker(
+            "run", "--name", name, "-e", f"SECRET={noise}", *flags, BUSYBOX, "sh", "-c", script
+        )
+    engine.docker("rm", "kept", "private")
+    found = engine.sampan("logs", "--previous", "kept")
+    assert (found.stdout.split()[-1], found.stderr) == ("300", noise.upper() + "\n")
+    assert len(found.stdout.split()) in {199, 200}
+    assert engine.sampan("logs", "--previous", "-n0", "kept").stdout == ""
+    for name in ("passing", "private"):
+        assert "was kept" in engine.sampan("logs", "--previous", name, check=False).stderr
+    assert noise.encode() not in read_files(engine)
+
+    engine.sampan("trash", "empty", "-f")
+    assert "was kept" in engine.sampan("logs", "--previous", "kept", check=False).stderr
+    assert engine.sampan("logs", "--previous", "stays").stdout.endswith("300\n")
+    assert engine.sampan("why", "kept").stdout.startswith("kept was removed at ")
+
+
+def test_messages_wait_for_the_receiver_across_a_killed_daemon(night, engine):
+    night.inbox.status = 503
+    night.run("waits", "exit 9")
+    eventually(lambda: "(1 alerts wait): HTTP 503" in engine.sampan("status", check=False).stdout)
+    engine.restart()
+    engine.docker("rm", "waits")
+    eventually(lambda: not read_problems(engine).get("waits"))
+    night.inbox.status = 200
+    night.inbox.await_one("waits", "resolved")
+    assert [one["event"] for one in night.inbox.list_about("waits")] == ["problem", "resolved"]
+
+
+def test_what_a_reboot_leaves_down_is_a_problem(night, engine):
+    engine.start_idle("stays-down")
+    engine.start_idle("comes-back", "--restart", "always")
+    power_cut._reboot(engine)
+    engine.start()
+    assert "was found down" in night.inbox.await_one("stays-down")["text"]
+    assert "comes-back" not in read_problems(engine)
+
+
+def test_alerts_go_out_while_the_disk_is_full(night, engine):
+    disk = SmallDisk(engine.home / "data")
+    night.run("starves", "until [ -e /dev/shm/go ]; do sleep 0.1; done; exit 5")
+    try:
+        disk.leave(0)
+        engine.docker("exec", "starves", "touch", "/dev/shm/go", check=False)
+        night.inbox.await_one("the disk")
+        night.inbox.await_one("starves")
+        assert "with status 5" in night.why("starves")
+    finally:
+        disk.make_room()
+    assert "had room again" in night.inbox.await_one("the disk", "resolved")["text"]
+
+
+def test_load_is_drawn_and_summed_over_replicas(engine):
+    labels = ("-l=com.docker.compose.project=pair", "-l=com.docker.compose.service=web")
+    for name in ("one", "two"):
+        engine.start_idle(name, *labels, "-m", "32m")
+
+    def find_point():
+        [series] = engine.call("GET", "/sampan/load?name=pair/web")["Series"]
+        assert sorted(series["Containers"]) == ["one", "two"]
+        return next((one for one in series["Points"] if one[5] == 64 << 20), None)
+
+    _, _, _, memory, peak, *_ = eventually(find_point)
+    assert 0 < memory <= peak < 64 << 20
+    chart = engine.sampan("stats", "--since", "1h", "one").stdout
+    assert "pair/web\n  CPU" in chart
+    assert "▁" in chart
+    assert "limit 64 MB" in chart
+
+
+def test_apprise_and_a_heartbeat(night, engine):
+    program("apprise")
+    with Inbox() as other:
+        routed = engine.sampan(
+            "alerts", "add", "-", stdin=f"json://{other.host}/s3cret\r\n"
+        ).stdout.strip()
+        beat = engine.sampan(
+            "alerts", "add", "--heartbeat", f"http://{other.host}/beat"
+        ).stdout.strip()
+        eventually(lambda: ("GET", "/beat") in other.calls)
+        night.run("mailed", "echo '-b héllo $(id)'; exit 1")
+        [message] = eventually(lambda: [one for one in other.messages if "mailed" in one["title"]])
+        assert (message["path"], message["type"]) == ("/s3cret", "failure")
+        assert "  -b héllo $(id)" in message["message"]
+        other.status = 500
+        tried = engine.sampan("alerts", "test", routed, check=False)
+        assert (tried.returncode, "Apprise failed: " in tried.stdout) == (1, True)
+        assert "s3cret" not in engine.sampan("alerts", "ls").stdout + engine.log.read_text()
+        engine.sampan("alerts", "rm", routed, beat)
+    assert len(engine.sampan("alerts", "ls", "-q").stdout.split()) == 1
+    refused = engine.sampan("alerts", "add", "nosuch://t0ken/x", check=False).stderr
+    assert ("Apprise doesn't take" in refused, "t0ken" in refused) == (True, False)
+
+
+def test_a_damaged_file_is_replaced(night, engine):
+    engine.stop()
+    with (engine.home / "data/recorder.db").open("r+b") as file:
+        file.seek(4096)
+        file.write(os.urandom(1 << 16))
+    engine.start()
+    night.run("afterwards", "exit 1")
+    night.inbox.await_one("afterwards")
+    assert "with status 1" in night.why("afterwards")
+    assert "recorder.damaged" in engine.log.read_text()

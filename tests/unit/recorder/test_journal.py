@@ -1,0 +1,102 @@
+"""The file: its limits, what survives them, and what it does when it is damaged."""
+
+import random
+import time
+import zlib
+from contextlib import closing
+
+import pytest
+
+from sampan.errors import Unavailable
+from sampan.recorder import trimming
+from sampan.recorder.facts import add_fault
+from sampan.recorder.journal import RecorderJournal
+from sampan.recorder.settings import parse_recording
+from sampan.recorder.store import RecorderStore
+from sampan.wire.recorder.records import RecordedFact
+
+SETTINGS = parse_recording({"max": "10m"})
+DAY_S = 86400
+
+
+@pytest.fixture
+def store(tmp_path):
+    with closing(RecorderStore(tmp_path / "recorder.db")) as opened:
+        yield opened
+
+
+def add(store, subjects, *, size=20_000, image=None, age_s=0, log=None):
+    rows = [(one, time.time() - age_s, 0, "exited", one, one, bytes(size), log) for one in subjects]
+    store.write(rows, [(one, image) for one in subjects], {})
+    trimming.make_room(store, SETTINGS)
+
+
+def count(store, subject):
+    return store.query("SELECT count(*) FROM records WHERE subject = ?", subject)[0][0]
+
+
+def read_files(store):
+    return b"".join(file.read_bytes() for file in store.path.parent.iterdir())
+
+
+@pytest.mark.parametrize("loop", ["one name", "random names", "random names and images"])
+def test_a_loop_of_short_containers_pushes_out_only_itself(store, loop):
+    add(store, ["shop/web"] * 50, image=b"shop")
+    store.query("UPDATE subjects SET first = first - 9999")
+    add(store, ["crashed at once"], image=b"other")
+    for turn in range(60):
+        names = ["ci" if loop == "one name" else f"ci-{turn}-{one}" for one in range(10)]
+        add(store, names, image=b"%d" % turn if "images" in loop else b"ci")
+        assert sum(one.stat().st_size for one in store.path.parent.iterdir()) <= 10 << 20
+    assert count(store, "shop/web") == 50
+    assert count(store, "crashed at once") == ("images" not in loop)
+    assert count(store, names[-1])
+
+
+def test_age_thins_out_samples_and_ends_records(store):
+    now_s = time.time()
+    for age_s in (60, DAY_S, 10 * DAY_S, 31 * DAY_S, -400 * DAY_S):
+        store.add_samples(now_s - age_s, {"web": [1] * 8})
+        add(store, ["web"], size=1, age_s=age_s)
+    trimming.expire(store, SETTINGS, now_s, [])
+    steps = store.query("SELECT step, count(*) FROM samples GROUP BY step")
+    assert (steps, count(store, "web")) == ([(60, 1), (600, 2), (3600, 3)], 4)
+    trimming.expire(store, SETTINGS, now_s + 31 * DAY_S, [])  # also what a wrong clock has dated
+    assert count(store, "web") == 0
+
+
+def test_samples_leave_half_of_the_file_to_the_records(store):
+    add(store, ["shop/web"] * 100)
+    for minute in range(130):
+        store.add_samples(time.time() + 60 * minute, {f"s{n}": [10**6] * 8 for n in range(600)})
+    trimming.make_room(store, SETTINGS)
+    assert count(store, "shop/web") == 100
+    assert store.query("SELECT count(*) FROM samples WHERE step = 60")[0][0] < 130 * 600
+
+
+def test_deleted_log_lines_leave_no_trace(store):
+    secret = random.Random(1).randbytes(30_000)
+    add(store, ["gone"], size=1, log=secret)
+    assert secret[20_000:20_100] in read_files(store)
+    store.delete_logs(lambda container: container == "gone")
+    files = read_files(store)
+    assert not any(secret[at : at + 32] in files for at in range(0, 30_000, 1000))
+
+
+def test_the_open_problems_outlive_a_damaged_file(store):
+    journal = RecorderJournal(store, SETTINGS)
+    state = {"web": add_fault(None, RecordedFact(Subject="web", Kind="oom", Time=1, What="did"))}
+    journal.write(state)
+    with pytest.raises(Unavailable), store.using():
+        zlib.decompress(b"damaged")
+    assert journal.is_behind(state)
+    journal.write(state)
+    assert journal.load_state() == (state, {})
+
+
+def test_a_newer_file_is_left_alone(store):
+    store.query("PRAGMA user_version = 2")
+    store.close()
+    with pytest.raises(Unavailable, match="newer"):
+        store.query("SELECT 1")
+    assert store.path.exists()

@@ -1,0 +1,91 @@
+"""When problems begin and end, and which fact heads a story."""
+
+import pytest
+
+from sampan.engine.containers.record import RunState
+from sampan.errors import InvalidArgument
+from sampan.recorder.narrator import FactEntry
+from sampan.recorder.problems import Problems
+from sampan.recorder.settings import parse_recording
+from sampan.recorder.story import choose_headline
+from sampan.wire.recorder.records import RecordedFact
+from unit.engine.containers.samples import container
+
+RUNS = container(state=RunState(pid=1, started_ns=1))
+DEAD = container(state=RunState(exit_code=1, started_ns=1, finished_ns=10**12))
+
+
+def fact(kind, at_s=0.0, what="did", **more):
+    return RecordedFact(Subject="box", Kind=kind, Time=at_s, What=what, **more)
+
+
+def make_problems(*kinds):
+    problems = Problems(parse_recording({}))
+    for kind in kinds:
+        problems.take(FactEntry(fact(kind)), 0)
+    return problems
+
+
+def test_a_crash_loop_is_one_problem_that_ends_after_five_calm_minutes():
+    problems = make_problems("exited", "started", "oom", "started", "exited")
+    assert problems.announce_due(1) == []
+    assert [one.Kind for one in problems.announce_due(5)] == ["crash-loop"]
+    assert problems.review([RUNS], None, 10) == []
+    problems.take(FactEntry(fact("exited")), 300)
+    assert problems.announce_due(310) == problems.review([RUNS], None, 310) == []
+    assert problems.review([RUNS], None, 609) == []
+    assert [one.What for one in problems.review([RUNS], None, 610)] == ["recovered"]
+    assert problems.open == {}
+
+
+def test_a_running_replica_does_not_make_up_for_a_dead_one():
+    problems = make_problems("exited")
+    problems.announce_due(5)
+    assert [problems.review([RUNS, DEAD], None, now_s) for now_s in (10, 1000)] == [[], []]
+
+
+def test_the_gap_of_a_recreation_is_no_removal():
+    problems = make_problems("exited", "removed")
+    problems.announce_due(5)
+    assert problems.review([], None, 10) == []
+    problems.take(FactEntry(fact("started")), 20)
+    assert [problems.review([RUNS], None, now_s) for now_s in (25, 100)] == [[], []]
+
+
+def test_another_parts_problem_is_recorded_once_and_ends_only_when_it_says_so():
+    problems = make_problems("failed")
+    assert not problems.take(FactEntry(fact("failed", 60)), 60)
+    assert len(problems.announce_due(60)) == 1
+    assert problems.review([], None, 100) == problems.review([], None, 9999) == []
+    assert not problems.take(FactEntry(fact("succeeded", what="was renewed")), 0)
+    assert [one.What for one in problems.end_reported()] == ["was renewed"]
+
+
+@pytest.mark.parametrize(
+    ("kinds", "oldest_s", "chosen"),
+    [
+        ("started oom started recovered created started", 0, "oom"),
+        ("started oom started recovered created started", 99, "started"),
+        ("oom started recovered stopped", 0, "stopped"),
+        ("exited started exited started exited stopped over", 0, "crash-loop"),
+        ("exited exited recovered exited", 0, "exited"),
+        ("stopped updated started healthy", 0, "updated"),
+    ],
+)
+def test_the_headline_is_the_last_fault_unless_that_is_history(kinds, oldest_s, chosen):
+    told = [
+        fact("over", at_s, kind) if kind == "recovered" else fact(kind, at_s)
+        for at_s, kind in enumerate(kinds.split())
+    ]
+    assert choose_headline(told, oldest_s, 300).Kind == chosen
+
+
+@pytest.mark.parametrize("setting", [{"max": "1m"}, {"keep": "long"}, {"calm": "0"}, {"kep": "1h"}])
+def test_a_wrong_setting_is_refused_by_name(setting):
+    with pytest.raises(InvalidArgument, match=f"recorder setting {next(iter(setting))}="):
+        parse_recording(setting)
+
+
+def test_settings_are_read_as_people_write_them():
+    assert parse_recording({"keep": "7 days", "max": "20MB"}).keep_s == 7 * 86400
+    assert parse_recording({"keep": "0"}).keep_s == 0
