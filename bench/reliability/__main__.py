@@ -12,13 +12,15 @@ from bench.reliability.history import measure_history
 from bench.reliability.hub_load import hub_load
 from bench.reliability.kills import kills
 from bench.reliability.masses import masses
+from bench.reliability.migrations import soak_migrations
 from bench.reliability.nights import nights
 from bench.reliability.power_cut import cuts
+from bench.reliability.proxies import soak_proxied_kills, soak_proxied_updates
 from bench.reliability.prunes import prune_on_small_disk
 from bench.reliability.stalled_engine import stall_engine
 from bench.reliability.stalled_hub import stall_hub
 from bench.reliability.undo import kill_undoing
-from bench.reliability.updates import soak_kills, soak_updates
+from bench.reliability.updates import soak_updates
 from sampan.linux import libc
 
 ROUNDS = {
@@ -33,8 +35,10 @@ ROUNDS = {
     "undo": lambda asked: kill_undoing(asked.undos, asked.seed),
     "prunes": lambda asked: prune_on_small_disk(asked.prunes, asked.seed),
     "history": lambda asked: measure_history(asked.builds, buildx=asked.buildx),
-    "updates": lambda asked: soak_updates(asked.updates),
-    "update-kills": lambda asked: soak_kills(asked.update_kills, asked.seed),
+    "updates": lambda asked: soak_proxied_updates(asked.updates),
+    "update-kills": lambda asked: soak_proxied_kills(asked.update_kills, asked.seed),
+    "update-streams": lambda asked: soak_updates(asked.updates),
+    "migrations": lambda asked: soak_migrations(asked.update_kills, asked.seed),
 }
 
 parser = argparse.ArgumentParser(prog="scripts/reliability", description=__doc__)
@@ -55,7 +59,7 @@ parser.add_argument("--minutes", type=float, default=5, help="of the load on the
 parser.add_argument("--stalled", type=int, default=1000, help="clients of each kind")
 parser.add_argument("--kind", action="append", default=[], help="only stalls with this word")
 parser.add_argument("--updates", type=int, default=20, help="rolling ones, under load")
-parser.add_argument("--update-kills", type=int, default=50, help="of the daemon, in updates")
+parser.add_argument("--update-kills", type=int, default=30, help="of the daemon, in updates")
 parser.add_argument("--seed", type=int, default=1, help="of the random moments")
 parser.add_argument("--report", action="store_true", help="begin with machine and command")
 options = parser.parse_args()

@@ -19,6 +19,11 @@ class Outcome:
     def __init__(self):
         self.figures, self.faults = defaultdict(int), []
 
+    def add(self, title: str, other: "Outcome") -> None:
+        """Take over the faults and figures of a part of the round."""
+        self.faults += [f"{title}: {fault}" for fault in other.faults]
+        self.figures.update({f"{title}: {what}": value for what, value in other.figures.items()})
+
     def check(self, condition, fault):
         if not condition:
             self.faults.append(fault)

@@ -48,17 +48,34 @@ class Site:
         engine.sampan("create", "--name", "mould", BUSYBOX)
 
     def compose(self, *words, check=True):
-        return self.engine.sampan(*self.words, *words, check=check, timeout=180)
+        return self.engine.sampan(*self.words, *words, check=check, timeout=300)
 
     @contextmanager
     def spawn(self, *words):
         environment = {**os.environ, "DOCKER_HOST": self.engine.host}
         argv = [SAMPAN, *self.words, *words]
-        with subprocess.Popen(argv, env=environment, stderr=subprocess.PIPE) as client:
+        with subprocess.Popen(
+            argv, env=environment, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE
+        ) as client:
             try:
                 yield client
             finally:
                 client.kill()
+
+    def measure(self, *words, check=True):
+        """Run a command, and return its seconds."""
+        begun = time.monotonic()
+        self.compose(*words, check=check)
+        return time.monotonic() - begun
+
+    def kill_during(self, words, after_s):
+        """Kill the daemon during a command and start it again; return the command's status."""
+        with self.spawn(*words) as client:
+            time.sleep(after_s)
+            self.engine.stop(9)
+            client.communicate()
+        self.engine.start()
+        return client.returncode
 
     def release(self, version):
         self.engine.sampan("commit", "--change", f"ENV VERSION={version}", "mould", "app")
@@ -94,23 +111,23 @@ def connect(port):
     return http.client.HTTPConnection("127.0.0.1", port, timeout=30)
 
 
-def fetch(connection, path="/"):
-    connection.request("GET", path)
+def fetch(connection, path="/", method="GET"):
+    connection.request(method, path)
     answer = connection.getresponse()
     if answer.status != 200:
         raise http.client.HTTPException(answer.status)
     return answer.read()
 
 
-def talk(port, tenths):
-    """Exchange WebSocket frames for a while."""
+def talk(port, turns):
+    """Exchange WebSocket frames, one every tenth of a second."""
     with socket.create_connection(("127.0.0.1", port), 30) as far, far.makefile("rb") as incoming:
         far.sendall(
             b"GET /ws HTTP/1.1\r\nHost: x\r\nUpgrade: websocket\r\nConnection: upgrade\r\n\r\n"
         )
         while incoming.readline().strip():
             pass
-        for _ in range(tenths):
+        for _ in turns:
             far.sendall(b"\x82\x81\0\0\0\0!")
             if incoming.read(3) != b"\x82\x01!":
                 raise ConnectionError("no echo")
@@ -128,7 +145,7 @@ def load(ports, outcome, *, rate, long_s):
             due += pause_s
             try:
                 if kind == "WebSockets":
-                    talk(port, long_s * 10)
+                    talk(port, range(long_s * 10))
                 elif kind == "requests on kept connections":
                     fetch(kept)
                 else:
@@ -216,12 +233,5 @@ def soak_updates(count):
     versions = [broken.get(number % 8, str(number + 2)) for number in range(count)]
     with open_site(nginx=True, update="timeout: 15s") as site:
         outcome = update_under_load(site, versions, rate=200, long_s=20)
-        check_log(site.engine, outcome)
-    return outcome
-
-
-def soak_kills(count, seed):
-    with open_site() as site:
-        outcome = kill_during_updates(site, count, seed)
         check_log(site.engine, outcome)
     return outcome

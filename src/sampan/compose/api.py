@@ -6,13 +6,13 @@ from `find_...` and an EngineError with status 404 everywhere else.
 """
 
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from typing import Any
 
 from sampan.client.api import Client, Hijacked, encode_filters
 from sampan.client.errors import EngineError
 from sampan.client.exchange import Response, quote
-from sampan.errors import Unavailable, Unsupported
+from sampan.errors import Unsupported
 
 Json = dict[str, Any]
 Query = list[tuple[str, str]]
@@ -67,20 +67,44 @@ class EngineApi:
         """End the pause of a replacement; with `error`, as a failure."""
         self.client.post(f"/sampan/containers/{container}/proceed", [("error", error[:1000])])
 
-    def note_change(self, project: str, command: str, containers: Sequence[str]) -> bool:
-        """Note containers that are about to be replaced; return False if no history is kept."""
+    def note_change(self, project: str, body: Json) -> bool:
+        """Note a change's beginning or failure; return False if no history is kept."""
         if "+sampan" not in self.client.engine:
             return False
-        body = {"Command": command, "Containers": list(containers)}
         try:
             self.client.post(f"/sampan/projects/{quote(project)}/history", body=body)
         except EngineError:  # an older engine, or a proxy that allows only Docker's routes
+            if body.get("Snapshot"):
+                raise
             return False
         return True
 
     def list_changes(self, project: str) -> list[Json]:
         with _explaining_missing_route():
-            return list(self.client.get(f"/sampan/projects/{quote(project)}/history"))
+            return list(
+                self.client.get(f"/sampan/projects/{quote(project)}/history", [("failed", "1")])
+            )
+
+    def return_data(self, project: str, body: Json) -> dict[str, str]:
+        """Return containers' data to before their changes; return the snapshots' names by place."""
+        return dict(
+            self.client.post(f"/sampan/projects/{quote(project)}/data", body=body)["Snapshots"]
+        )
+
+    def list_unsaved(self, container: str, setting: str) -> dict[str, str]:
+        """Return why a stop-first update would take no snapshot, by volume or bind mount."""
+        path = f"/sampan/containers/{container}/unsaved"
+        with suppress(EngineError):  # an older engine
+            return dict(self.client.get(path, [("snapshot", setting)]))
+        return {}
+
+    def await_ready(self, container: str) -> None:
+        """Wait until a container is ready as in an update. Raises EngineError with the reason."""
+        try:
+            self.client.post(f"/sampan/containers/{container}/ready")
+        except EngineError as error:
+            if error.status != NOT_FOUND:  # it has removed itself, or the engine is another
+                raise
 
     def start_container(self, container: str) -> None:
         self.client.post(_make_container_path(container, "/start"))
@@ -192,18 +216,6 @@ class EngineApi:
 
     def remove_volume(self, name: str) -> None:
         self.client.delete(f"/volumes/{quote(name)}", [("force", "1")])
-
-    def list_snapshots(self, volume: str) -> list[Json]:
-        """Return a volume's snapshots, oldest first."""
-        return list(self.client.post(f"/volumes/{quote(volume)}/snapshots/list"))
-
-    def roll_volume_back(self, volume: str, snapshot: str) -> None:
-        """Give a volume a snapshot's content, and wait until that is done."""
-        path = f"/volumes/{quote(volume)}/rollback"
-        messages = [*self.client.objects(self.client.post_raw(path, [("snapshot", snapshot)]))]
-        if not messages or "aux" not in messages[-1]:
-            reason = messages[-1].get("error") if messages else None
-            raise Unavailable(f"volume {volume}: {reason or 'the engine stopped'}")
 
     def find_image(self, image: str) -> Json | None:
         found: Json | None = self.client.find(f"/images/{quote(image, '/:@')}/json")

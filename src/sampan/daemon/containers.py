@@ -33,6 +33,7 @@ from sampan.engine.containers.run.restart_policy import Restarts
 from sampan.engine.containers.run.restore import Restorer
 from sampan.engine.containers.run.rootfs import RootFilesystems
 from sampan.engine.containers.run.run_resources import RunResources
+from sampan.engine.containers.run.service_verbs import ServiceVerbs
 from sampan.engine.containers.run.shm import SharedMemory
 from sampan.engine.containers.run.start import ContainerStarter
 from sampan.engine.containers.run.stop import Stopper
@@ -109,23 +110,51 @@ class ContainerWiring:
             networking=self._networking,
             files=self._etc_files,
         )
+        self.service_verbs = ServiceVerbs(
+            **self._shared,
+            stopper=self.stopper,
+            pauser=Pauser(**self._shared),
+            updater=self._updater,
+            connections=self.connections,
+        )
 
     @cached_property
     def replacer(self) -> "Replacer":
         """The verb of rolling updates; its modules are loaded on first use."""
+        from sampan.engine.replacement.data import UpdateData
         from sampan.engine.replacement.handover import ContainerHandover
+        from sampan.engine.replacement.history import KIND, ProjectHistories
         from sampan.engine.replacement.readiness import ReadinessWatch
         from sampan.engine.replacement.replacer import Replacer
+        from sampan.engine.replacement.undo import UpdateUndo
 
         shared, verbs = self._shared, self.lifecycle
+        data = UpdateData(**shared, store=self._parts.volume_store)
+        histories = ProjectHistories(
+            **shared,
+            documents=self._core.storage.documents(KIND),
+            data=data,
+            definitions=self.definitions,
+        )
+        watch = ReadinessWatch(**shared, probes=self.health, data=data)
+        undoer = UpdateUndo(
+            **shared,
+            stopper=verbs.stopper,
+            remover=verbs.remover,
+            logs=verbs.logs,
+            watch=watch,
+            data=data,
+            histories=histories,
+        )
         return Replacer(
             **shared,
             creator=verbs.creator,
             starter=verbs.starter,
             stopper=verbs.stopper,
             remover=verbs.remover,
-            logs=verbs.logs,
-            watch=ReadinessWatch(**shared),
+            undoer=undoer,
+            histories=histories,
+            watch=watch,
             handover=ContainerHandover(**shared, networking=self._networking),
         )
 
@@ -292,13 +321,10 @@ class ContainerWiring:
         attacher = ContainerAttacher(**shared, hub=self._hub, logs=verbs.logs)
         lifecycle = LifecycleRouter(
             creator=creator,
-            starter=starter,
-            stopper=verbs.stopper,
-            pauser=Pauser(**shared),
+            verbs=self.service_verbs,
             remover=verbs.remover,
             waiter=waiter,
             renamer=Renamer(**shared, networking=self._networking),
-            updater=self._updater,
         )
         top = Top(**shared, layout=self._parts.layout)
         inspection = InspectionRouter(

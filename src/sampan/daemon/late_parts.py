@@ -33,8 +33,7 @@ from sampan.engine.disk_usage import DiskUsages
 from sampan.engine.jobs.store import JobStore
 from sampan.engine.networks import LocalNetworks
 from sampan.engine.prune_preview import PrunePreview
-from sampan.engine.replacement.history import KIND as HISTORY
-from sampan.engine.replacement.history import ProjectHistories
+from sampan.engine.replacement.data_rollback import DataRollback
 from sampan.engine.trash.namesakes import Namesakes
 from sampan.engine.trash.undo import TrashVerbs
 from sampan.engine.volume_copies import VolumeCopier
@@ -87,6 +86,8 @@ async def make_late_parts(
     await containers.definitions.correct_labels()
     jobs, create_job = await start_jobs(core, containers.lifecycle)
     builds = await make_builds(core, parts, images, registries, jobs)
+    histories = containers.replacer.histories
+    await histories.load()
     updates = UpdateWiring(core, containers, images, registries)
     await updates.start()
     stored_jobs = JobStore(core.storage.documents("jobs"))
@@ -95,8 +96,6 @@ async def make_late_parts(
     coverage = BackupCoverage(results=results, volumes=parts.volumes, jobs=stored_jobs)
     pauses = BackupPauses(**core.shared)
     await pauses.end_visible(results.folder / "paused.json")
-    histories = ProjectHistories(**core.shared, documents=core.storage.documents(HISTORY))
-    await histories.load()
     advise_on_firewall(core)
     domains = DomainWiring(core)
     recorder = RecorderRouter(recorder=_start_recorder(core, parts, containers), backups=coverage)
@@ -111,7 +110,7 @@ async def make_late_parts(
         create_job=create_job,
         logins=core.config.config_file.with_name("config.json"),
     )
-    network_routes = make_network_routes(swarm.networks(networks), containers.connections)
+    network_routes = make_network_routes(swarm.networks(networks), containers.service_verbs)
     swarm_routes = [*make_swarm_routes(swarm), *make_service_routes(swarm)]
     swarm_routes += make_swarm_file_routes(swarm)
     routes = [
@@ -122,13 +121,12 @@ async def make_late_parts(
         *DiskUsageRouter(usage=_make_disk_usage(core, parts, containers, images, builds)).routes(),
         *make_login_routes(RegistryLogins(registries=registries)),
         *make_volume_routes(parts.volumes, swarm),
-        *await _start_copier(core, parts, images),
+        *await _start_copier(core, parts, images, containers),
         *await _start_trash(
             core, networks, parts, images, containers, swarm=swarm, recorder=recorder.recorder
         ),
         *refresh_before(swarm.refresh, network_routes),
         *refresh_before(swarm.take_and_refresh, swarm_routes),
-        *ReplacementRouter(replacer=containers.replacer, histories=histories).routes(),
         *updates.make_routes(),
         *domains.make_routes(),
         *_make_definition_routes(definitions),
@@ -158,8 +156,10 @@ def _make_definition_routes(service: DefinitionService) -> list[EngineRoute]:
     ]
 
 
-async def _start_copier(core: Core, parts: Mechanisms, images: ImageWiring) -> list[EngineRoute]:
-    """Unpause what an earlier daemon paused for a copy; return the routes that copy volumes."""
+async def _start_copier(
+    core: Core, parts: Mechanisms, images: ImageWiring, containers: ContainerWiring
+) -> list[EngineRoute]:
+    """Unpause what an earlier daemon paused for a copy; return the routes of copies and updates."""
     copier = VolumeCopier(
         **core.shared,
         volumes=parts.volumes,
@@ -168,7 +168,13 @@ async def _start_copier(core: Core, parts: Mechanisms, images: ImageWiring) -> l
         sweeper=images.sweeper,
     )
     await copier.resume_paused()
-    return make_copy_routes(copier)
+    replacer = containers.replacer
+    core.background.spawn(replacer.watch.data.keep_expiring(), what="expiry of snapshots")
+    rollback = DataRollback(
+        **core.shared, replacer=replacer, data=replacer.watch.data, copier=copier
+    )
+    updates = ReplacementRouter(replacer=replacer, rollback=rollback)
+    return [*make_copy_routes(copier), *updates.routes()]
 
 
 async def _start_trash(

@@ -1,8 +1,6 @@
 """The use cases that copy volumes: snapshot, rollback, clone, export, import.
 
-A volume takes part in one of them at a time, and can't be removed or renamed meanwhile. Containers
-that are paused for a copy go on by themselves if the daemon is killed; they are noted first
-(documents of kind "paused-for-copy"), so that the next daemon corrects their records.
+A volume takes part in one of them at a time, and can't be removed or renamed meanwhile.
 """
 
 import asyncio
@@ -22,7 +20,6 @@ from sampan.engine.containers.verb import ContainerVerb
 from sampan.engine.trash.sweeper import TrashSweeper
 from sampan.engine.volumes import Volumes
 from sampan.errors import Cancelled, Conflict, NotFound, Unsupported
-from sampan.lib.concurrency.cleanup import run_shielded
 from sampan.lib.concurrency.thread_streams import stream_from_thread, stream_to_thread
 from sampan.lib.concurrency.workers import finish
 from sampan.lib.go import gotime
@@ -79,14 +76,19 @@ class VolumeCopier(ContainerVerb, kw_only=True):
     _busy: set[str] = field(default_factory=set)
 
     async def resume_paused(self) -> None:
-        """Unpause the containers that an earlier daemon paused for a copy. At start."""
+        """Unpause the containers that an earlier version paused for a copy. At start."""
         for identifier, _ in await self.workers.run(self.paused.all):
-            await run_shielded(partial(self._unpause, identifier), what="unpause after a copy")
+            with suppress(Conflict, NotFound):
+                await self.pauser.unpause(identifier)
+            await self.workers.run(self.paused.remove, identifier)
 
-    async def list_snapshots(self, name: str) -> list[VolumeSnapshotView]:
-        return await self.workers.run(self._list_snapshots, name)
+    async def list_snapshots(
+        self, name: str, *, automatic: bool = False
+    ) -> list[VolumeSnapshotView]:
+        """List the `automatic` ones only on request: older clients would take them for a user's."""
+        return await self.workers.run(self._list_snapshots, name, automatic)
 
-    def _list_snapshots(self, name: str) -> list[VolumeSnapshotView]:
+    def _list_snapshots(self, name: str, automatic: bool) -> list[VolumeSnapshotView]:
         return [
             VolumeSnapshotView(
                 Name=one.name,
@@ -94,6 +96,7 @@ class VolumeCopier(ContainerVerb, kw_only=True):
                 Size=measure_allocated(one.folder / DATA, below_only=True),
             )
             for one in VolumeSnapshots(self.volumes.store.get(name)).list_all()
+            if automatic or not one.is_automatic
         ]
 
     async def snapshot(self, name: str, asked: str, progress: CopyState, *, pause: bool) -> str:
@@ -202,14 +205,16 @@ class VolumeCopier(ContainerVerb, kw_only=True):
 
     def _list_running(self, name: str) -> list[Container]:
         users = map(self.registry.get, self.registry.volumes_in_use().get(name, ()))
-        return [one for one in users if one.state.running or one.id in self.live.starts]
-
-    def _list_writers(self, name: str) -> list[Container]:
         return [
             one
-            for one in self._list_running(name)
-            if any(point.name == name and point.rw for point in one.mounts)
+            for one in users
+            if one.state.running
+            or one.id in self.live.starts
+            or self.registry.find_stand_in(one.id)
         ]
+
+    def _list_writers(self, name: str) -> list[Container]:
+        return [one for one in self._list_running(name) if _may_write(one, name)]
 
     def _check_stopped(self, name: str) -> None:
         if running := self._list_running(name):
@@ -224,20 +229,15 @@ class VolumeCopier(ContainerVerb, kw_only=True):
             progress.warnings.append(
                 f"{_join_names(writers)} could write during the copy; --pause prevents that"
             )
-        await self._copy(volume.mountpoint, draft, progress, writers if pause else ())
+        await self._copy(volume.mountpoint, draft, progress, volume.name if pause else "")
 
-    async def _copy(
-        self, source: Path, draft: Path, progress: CopyState, writers: Sequence[Container] = ()
-    ) -> None:
-        """Copy a tree into a draft while `writers` are paused, and sync that. Raises NoSpace."""
+    async def _copy(self, source: Path, draft: Path, progress: CopyState, paused: str = "") -> None:
+        """Copy a tree into a draft while the writers of the volume `paused` are, and sync that.
+
+        Raises NoSpace.
+        """
         progress.total_bytes = await self.workers.run(self._check_room, source, draft)
-        async with AsyncExitStack() as held:
-            for writer in writers:
-                await self.workers.run(self.paused.put, writer.id, b"")
-                undo = partial(self._unpause, writer.id)
-                held.push_async_callback(run_shielded, undo, what="unpause after a copy")
-                with suppress(Conflict, NotFound):  # it has ended meanwhile
-                    await self.pauser.pause(writer.id, held=True)
+        async with self.live.freezes.hold_intact(self.registry, partial(_may_write, name=paused)):
             await self.sweeper.run_with_room(_copy_tree, source, draft, progress)
         await self.workers.run(sync_folder, draft)
         progress.count(0)
@@ -252,10 +252,9 @@ class VolumeCopier(ContainerVerb, kw_only=True):
                 raise NoSpace(f"a copy of {human_size(needed_bytes)}")
         return size_bytes
 
-    async def _unpause(self, identifier: str) -> None:
-        with suppress(Conflict, NotFound):
-            await self.pauser.unpause(identifier)
-        await self.workers.run(self.paused.remove, identifier)
+
+def _may_write(container: Container, name: str) -> bool:
+    return any(point.name == name != "" and point.rw for point in container.mounts)
 
 
 def _join_names(containers: Sequence[Container]) -> str:

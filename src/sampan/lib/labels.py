@@ -112,6 +112,7 @@ KNOWN: Mapping[str, KnownLabel] = {
     COOLDOWN: _SPAN,
     f"{UPDATE_SETTING}order": KnownLabel((CONTAINER,), ("rolling", "stop-first")),
     f"{UPDATE_SETTING}share-volumes": KnownLabel((CONTAINER,), SWITCH),
+    f"{UPDATE_SETTING}snapshot": KnownLabel((CONTAINER,), ("auto", *SWITCH)),
     **{UPDATE_SETTING + key: _SPAN for key in ("drain", "timeout", "monitor")},
     ALERTS: KnownLabel((CONTAINER, TASK, SERVICE), SWITCH),
     SOCKET: KnownLabel((CONTAINER, TASK), SOCKET_LEVELS, restricts=True),

@@ -280,6 +280,8 @@ class SandboxEndpoint(Struct, frozen=True):
     outside: bool = False  # something outside is there, though no gateway is known
     virtual: str = ""  # the address that its names resolve to, if it's not its own: see `permanent`
     virtual6: str = ""
+    former: str = ""  # its predecessor's own address, which leads to it as well
+    former6: str = ""
 
 
 class PortRequest(Struct, frozen=True):

@@ -4,6 +4,7 @@ Programs look a name up once and keep the address. So an endpoint that took over
 predecessor's address as `virtual`: names resolve to it, and the rules that serve a swarm's services
 (overlay/vips.py) lead it to the real one in every sandbox of the network. When the container ends,
 the address is released last under its name, so that its next run gets it as the real one.
+Proxies that read labels use real addresses, so the direct predecessor's is kept too, as `former`.
 
 Owned by the networking thread. Everything is derived from the endpoints. A mark on the disk names
 each network whose sandboxes may have rules, for the next daemon to correct them.
@@ -55,9 +56,10 @@ class PermanentAddresses:
         ends = self._list_endpoints(network_id)
         held = self._reserve(network_id, ends)
         services = tuple(
-            OverlayService(end.id, (), end.virtual, (end.ipv4,), end.virtual6, (end.ipv6,))
+            OverlayService(end.id, (), four, (end.ipv4,), six, (end.ipv6,))
             for end in ends.values()
-            if end.virtual or end.virtual6
+            for four, six in ((end.virtual, end.virtual6), (end.former, end.former6))
+            if four or six
         )
         paths = {  # a predecessor that still has the address keeps what reaches it
             container_id: self._root / container_id
@@ -81,7 +83,7 @@ class PermanentAddresses:
         held = {
             address: end.container_name
             for end in ends.values()
-            for address in filter(None, (end.virtual, end.virtual6))
+            for address in filter(None, (end.former, end.former6, end.virtual, end.virtual6))
         }
         real = {address for end in ends.values() for address in (end.ipv4, end.ipv6)}
         for address, owner in self._held[network_id].items():

@@ -2,6 +2,7 @@
 
     <volumes>/<name>/_snapshots/<snapshot>/_data   the time of <snapshot> is when it was taken
     .../before-rollback/for-<snapshot>             names the rollback that replaced this content
+    .../before-update-*, .../replaced-*            an update's; content that was set back
 
 Every copy is made as a draft beside the volumes, synced, and then renamed into its place: that is
 the commit point. The next start deletes drafts. Snapshots lie in their volume's directory, so they
@@ -22,6 +23,8 @@ from sampan.errors import Conflict, InvalidArgument, NotFound
 from sampan.lib.atomicfile import fsync_dir
 from sampan.lib.concurrency.thread_streams import BlockingSink, BlockingSource
 from sampan.lib.go import gotime
+from sampan.lib.go.gotime import NANOS
+from sampan.lib.ids import random_id, short
 from sampan.lib.tar.reader import TarReader
 from sampan.linux import libc
 from sampan.store.trees.decompress import open_decompressed
@@ -31,8 +34,11 @@ from sampan.volumes.folders import remove_folder, sign_tree
 from sampan.volumes.model import LocalVolume
 
 BEFORE_ROLLBACK = "before-rollback"
+BEFORE_UPDATE, REPLACED = "before-update-", "replaced-"  # begin the names of the engine's own
+KEPT, KEPT_NS = 3, 7 * 86400 * NANOS  # of each of these two kinds
 DATA = "_data"
 
+_OWN = re.compile(rf"({BEFORE_UPDATE}|{REPLACED})\d{{8}}-\d{{6}}\..+")
 _NAME = re.compile(r"[a-zA-Z0-9][a-zA-Z0-9_.-]{0,127}")
 _COPIED = attrgetter("st_mode", "st_uid", "st_gid", "st_mtime_ns")
 
@@ -41,6 +47,24 @@ class VolumeSnapshot(Struct, frozen=True):
     name: str
     taken_ns: int
     folder: Path
+
+    @property
+    def is_automatic(self) -> bool:
+        return bool(_OWN.fullmatch(self.name))
+
+    @property
+    def is_users(self) -> bool:
+        return self.name != BEFORE_ROLLBACK and not self.is_automatic
+
+
+def format_time(moment_ns: int) -> str:
+    """Return a moment as a part of a snapshot's name, in UTC."""
+    return re.sub(r"[-:]", "", gotime.format_ns(moment_ns)[:19]).replace("T", "-")
+
+
+def name_replaced() -> str:
+    """Return a new name for content that is about to be set back."""
+    return f"{REPLACED}{format_time(gotime.now_ns())}.{short(random_id())}"
 
 
 class VolumeSnapshots:
@@ -60,16 +84,35 @@ class VolumeSnapshots:
 
     def get(self, name: str) -> VolumeSnapshot:
         """Return the named snapshot; for "" the last one that a user took. Raises NotFound."""
-        for one in reversed(self.list_all()):
-            if one.name == name or (not name and one.name != BEFORE_ROLLBACK):
-                return one
+        if found := self.find(name):
+            return found
         raise NotFound(f"volume {self._volume.name} has no snapshot {name}".rstrip())
+
+    def find(self, name: str) -> VolumeSnapshot | None:
+        newest = reversed(self.list_all())
+        return next(
+            (one for one in newest if one.name == name or (not name and one.is_users)), None
+        )
+
+    def choose(self, pattern: str, time_s: int) -> str:
+        """Return the first matching snapshot, or else a user's last one before a time, or ""."""
+        found = self.list_all()
+        own = [one.name for one in found if re.fullmatch(pattern, one.name)]
+        users = [one.name for one in found if one.is_users and one.taken_ns // NANOS <= time_s]
+        return "".join(own[:1] or users[-1:])
+
+    def expire(self, scratch: Path) -> None:
+        """Delete the engine's own snapshots that are too old or too many."""
+        for kind in (BEFORE_UPDATE, REPLACED):
+            own = [one for one in self.list_all() if one.is_automatic and one.name.startswith(kind)]
+            for rank, one in enumerate(reversed(own)):
+                if rank >= KEPT or one.taken_ns + KEPT_NS < gotime.now_ns():
+                    self.remove(one.name, scratch)
 
     def choose_name(self, asked: str) -> str:
         """Return a name for a new snapshot: `asked`, or the time. Raises Conflict if it's taken."""
         if not asked:
-            now = gotime.format_ns(gotime.now_ns())
-            asked = re.sub(r"[-:]", "", now[:19]).replace("T", "-")
+            asked = format_time(gotime.now_ns())
             names = (f"{asked}.{number}" if number else asked for number in range(1000))
             return next(name for name in names if not (self._root / name).exists())
         if not _NAME.fullmatch(asked) or asked == BEFORE_ROLLBACK:
@@ -81,7 +124,7 @@ class VolumeSnapshots:
 
     def add(self, name: str, draft: Path) -> None:
         """Make a synced draft the snapshot `name`."""
-        self._root.mkdir(exist_ok=True, mode=0o700)
+        self._root.mkdir(parents=True, exist_ok=True, mode=0o700)
         os.utime(draft, ns=(gotime.now_ns(),) * 2)
         draft.rename(self._root / name)
         fsync_dir(self._root)
@@ -105,6 +148,8 @@ class VolumeSnapshots:
         if is_repeated and sign_tree(data, _COPIED) == sign_tree(draft / DATA, _COPIED):
             self.exchange(draft)
             return
+        if is_repeated:  # a container has run in between
+            kept.rename(self._root / name_replaced())
         (draft / f"for-{name}").touch()
         if kept.exists():
             libc.exchange(libc.AT_FDCWD, str(draft), libc.AT_FDCWD, str(kept))

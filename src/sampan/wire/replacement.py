@@ -4,6 +4,16 @@ from sampan.wire.codec import Wire
 from sampan.wire.containers import CreateRequest
 
 
+class InjectedFile(Wire, frozen=True, kw_only=True):
+    """A config or secret that Compose copied into a container; `Path` is absolute."""
+
+    Path: str
+    Content: bytes
+    Mode: int
+    Uid: int = 0
+    Gid: int = 0
+
+
 class ReplaceRequest(Wire, frozen=True, kw_only=True):
     """`Pauses` are the stages at which the engine waits for the client."""
 
@@ -13,13 +23,19 @@ class ReplaceRequest(Wire, frozen=True, kw_only=True):
     RenewVolumes: bool = False
     StopTimeout: int | None = None
     Pauses: list[str] | None = None
+    Files: list[InjectedFile] = []
 
 
 class ChangeRequest(Wire, frozen=True, kw_only=True):
-    """A command, and the ids of the containers that it is about to replace."""
+    """A command, and the ids of the containers that it is about to replace.
+
+    The data of those in `Snapshot` are saved first. `Error` ends a change that has failed.
+    """
 
     Command: str = ""
     Containers: list[str] | None = None
+    Snapshot: list[str] | None = None
+    Error: str = ""
 
 
 class ReplacedContainer(Wire, frozen=True, kw_only=True):
@@ -29,12 +45,43 @@ class ReplacedContainer(Wire, frozen=True, kw_only=True):
     Name: str
     Images: list[str]
     Config: CreateRequest
+    Files: list[InjectedFile] = []
+    Differences: str = ""  # from the container that replaced it
+
+
+class FailedUpdate(Wire, frozen=True, kw_only=True):
+    """An update that left the old container in place; with `LeftTraces`, data may have changed."""
+
+    Service: str
+    Differences: str = ""
+    Reason: str
+    LeftTraces: bool = True
 
 
 class ProjectChange(Wire, frozen=True, kw_only=True):
-    """One entry of a project's history; `Time` is in Unix seconds."""
+    """One entry of a project's history; `Time` is in Unix seconds.
+
+    The names of the change's snapshots begin with `Snapshot`.
+    """
 
     Number: int
     Time: int
     Command: str
     Replaced: list[ReplacedContainer]
+    Failed: list[FailedUpdate] = []
+    Snapshot: str = ""
+    DataReturned: bool = False
+
+
+class DataRollbackRequest(Wire, frozen=True, kw_only=True):
+    """The number of a change for each container's id; those to be `Replaced` stay stopped."""
+
+    Changes: dict[str, int]
+    Replaced: list[str] = []
+    DryRun: bool = False
+
+
+class DataRollbackResult(Wire, frozen=True, kw_only=True):
+    """The snapshot for each volume and bind mount; "" for those that stay as they are."""
+
+    Snapshots: dict[str, str]

@@ -1,14 +1,25 @@
 """`compose up --rolling`, `history` and `rollback` against a real engine."""
 
+import re
 import subprocess
 import sys
 import time
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
+from threading import Event
 
 import pytest
 
 from bench.reliability.outcome import eventually
-from bench.reliability.updates import Site, connect, fetch, kill_during_updates, update_under_load
+from bench.reliability.updates import (
+    Site,
+    connect,
+    fetch,
+    kill_during_updates,
+    talk,
+    update_under_load,
+)
+from sampan.engine.replacement import drain
 
 DYING = """import os, runpy, sampan.compose.api
 sampan.compose.api.EngineApi.{} = lambda *_: os._exit(9)
@@ -80,7 +91,10 @@ def test_a_writable_volume_means_stop_first_and_a_failure_brings_the_old_one_bac
     assert "exited with status 1; its last log lines:\n  no database" in failed.stderr
     assert site.engine.inspect("site-web-1")["Id"] == old
     assert eventually(lambda: site.ask()[1] == "1", 30)
-    assert len(site.compose("history").stdout.splitlines()) == 1
+    (_, row) = site.compose("history").stdout.splitlines()
+    assert re.search(r"FAILED \(the new container exited with status 1\) image \w+ -> \w+", row)
+    assert "mounts" not in row
+    assert "history is empty" in site.compose("rollback", check=False).stderr
 
     site.release("2")
     assert "Stopping first: it has a writable volume" in site.compose("up", "-d").stderr
@@ -94,11 +108,17 @@ def test_rollback_restores_configuration_and_a_pruned_image(make_site):
     site.file.write_text(first)
     site.begin()
     assert "history is empty" in site.compose("rollback", check=False).stderr
-    site.file.write_text(first.replace("red", "blue").replace(":80'", ":80', '81'", 1))
+    site.file.write_text(
+        first.replace("red", "blue").replace("hello", "bye").replace(":80'", ":80', '81'", 1)
+    )
     site.release("2")
     site.compose("up", "-d", "--rolling", "web")
     site.engine.sampan("image", "prune", "-af")
-    assert site.compose("history").stdout.splitlines()[1].split()[-4:-1] == ["up", "web", "app"]
+    row = site.compose("history").stdout.splitlines()[1]
+    assert re.search(
+        r" up +web +app \(\w+\) +image \w+ -> \w+, \$COLOUR, .*ports, configs or secrets$", row
+    )
+    assert "blue" not in row
 
     site.compose("rollback")
     assert site.ask() == ["1", "1"]
@@ -111,8 +131,8 @@ def test_rollback_restores_configuration_and_a_pruned_image(make_site):
 
 def write_sleeper(site, service):
     site.file.write_text(
-        "name: site\nx-sampan: {update: {monitor: 200ms, timeout: 1s}}\nservices:\n"
-        f"  web: {{image: busybox, {service}}}\n"
+        "name: site\nx-sampan: {update: {monitor: 200ms, timeout: 1s, snapshot: false}}\n"
+        f"services:\n  web: {{image: busybox, {service}}}\n"
     )
 
 
@@ -174,12 +194,39 @@ def test_a_failed_update_doesnt_keep_other_services_down(make_site):
     job = "  job: {image: busybox, init: true, command: sleep %d, depends_on: [web], "
     job += "x-sampan: {update: recreate}}\n"
     for seconds, test in ((998, "true"), (999, "echo no; false")):
-        write_sleeper(site, f"command: sleep 999, healthcheck: {{test: '{test}'}}")
+        write_sleeper(site, f"command: sleep 999, init: true, healthcheck: {{test: '{test}'}}")
         site.file.write_text(site.file.read_text() + job % seconds)
         done = site.compose("up", "-d", check=False)
     assert "was undone: the new container isn't healthy" in done.stderr
     assert site.engine.inspect("site-job-1")["State"]["Running"]
-    assert site.compose("history").stdout.splitlines()[1].split()[-4:-2] == ["up", "job"]
+    _, changed, failed = site.compose("history").stdout.splitlines()
+    assert re.search(r" up +job +busybox .* command$", changed)
+    assert re.search(r" up +web +FAILED .* healthcheck$", failed)
+
+
+def test_a_first_start_of_a_broken_image_fails(make_site):
+    site = make_site()
+    site.release("crash")
+    site.file.write_text(site.file.read_text().replace("200ms", "1m"))
+    failed = site.compose("up", "-d", "web", check=False)
+    assert failed.returncode == 1
+    assert "site-web-1 exited with status 1; its last log lines:\n  no database" in failed.stderr
+    write_sleeper(site, "command: 'true'")  # one that has done its work
+    site.compose("up", "-d", "--rolling")
+
+
+def test_a_session_keeps_its_time_and_its_server_gets_no_signal(make_site):
+    site = make_site(update="monitor: 200ms, drain: 1h", more="stop_signal: KILL")
+    port, _ = site.begin()
+    site.release("2")
+    ended, pool = Event(), ThreadPoolExecutor()
+    session = pool.submit(talk, port, iter(ended.is_set, True))
+    with pool, site.spawn("up", "-d") as client:
+        next((line for line in client.stderr if b"Switched" in line), None)
+        time.sleep(drain.IDLE_S + 1)
+        ended.set()
+        session.result()
+        assert client.wait(60) == 0
 
 
 def test_down_takes_a_draining_container_along(make_site):

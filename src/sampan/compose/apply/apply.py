@@ -17,13 +17,14 @@ from sampan.compose.apply.containers import ProjectContainers
 from sampan.compose.apply.hooks import Heard, run_hooks, stop
 from sampan.compose.apply.injection import inject
 from sampan.compose.apply.mounts import name_images_by_id
-from sampan.compose.apply.parallel import UNLIMITED, ParallelStep, run_steps
+from sampan.compose.apply.parallel import UNLIMITED, ParallelStep, gather, run_steps
 from sampan.compose.apply.progress import Progress, StepReporter, name_container, report_step
 from sampan.compose.apply.references import hash_resolved_service, resolve_references
 from sampan.compose.apply.resources import make_network_body, make_volume_body
 from sampan.compose.apply.rolling import plan_pauses, record_change, replace_container
 from sampan.compose.apply.translate import CreateInputs, make_create_body, name_image
 from sampan.compose.model.model import ComposeService, Project
+from sampan.compose.model.updates import is_rolled, read_snapshot
 from sampan.compose.plan.actions import ActionKind, PlanAction, ProjectPlan
 from sampan.compose.plan.observe import ObservedContainer, ObservedProject
 from sampan.errors import SampanError
@@ -63,6 +64,7 @@ class Apply:
         self._waiting = ConditionWaiter(api, progress, options.wait_timeout_s)
         self._gone: set[str] = set()
         self._stopped: set[str] = set()
+        self._rolled: set[str] = set()  # the new containers of updates
         self._replaced: frozenset[str] = frozenset()
         self.heard: Heard | None = None  # gets the output of hooks
         self._failed_update: SampanError | None = None
@@ -85,8 +87,11 @@ class Apply:
         actions = self._bring_up(plan) if self._options.parallel == UNLIMITED else plan.actions
         steps = [self._make_step(action) for action in actions]
         kinds = {ActionKind.RECREATE, ActionKind.REPLACE}
-        going = [one.container.id for one in actions if one.container and one.kind in kinds]
-        with record_change(self._api, self._project.name, self._options.command, going):
+        going = {
+            one.container.id: one.key for one in actions if one.container and one.kind in kinds
+        }
+        saved = [one for one, key in going.items() if read_snapshot(self._project, key) == "true"]
+        with record_change(self._api, self._project.name, self._options.command, [*going], saved):
             try:
                 run_steps(self._add_waits(plan, steps), self._options.parallel)
             except KeyboardInterrupt:
@@ -95,6 +100,18 @@ class Apply:
                 raise
             if self._failed_update:
                 raise self._failed_update
+
+    def check_new(self, *, rolling: bool) -> None:
+        """Wait until the rolled services' containers that replaced no running one are ready."""
+        known = {one.id for one in self._observed.containers} | self._rolled
+        checks = [
+            partial(self._api.await_ready, one.id)
+            for name, members in self.containers.members().items()
+            for one in members
+            if one.id not in known
+            and is_rolled(self._project, self._project.services[name], by_default=rolling)
+        ]
+        gather(checks)
 
     def _bring_up(self, plan: ProjectPlan) -> Sequence[PlanAction]:
         """Create and start containers in one request if possible; return the remaining actions."""
@@ -257,6 +274,7 @@ class Apply:
         except SampanError as error:
             self._failed_update = error
             return
+        self._rolled.add(new)
         self.containers.drop(old.id)
         self.containers.put(action.key, new, action.name)
 

@@ -60,15 +60,19 @@ def replace_container(
 
 @contextmanager
 def record_change(
-    api: EngineApi, project: str, command: str, containers: Sequence[str]
+    api: EngineApi, project: str, command: str, containers: Sequence[str], saved: Sequence[str] = ()
 ) -> Iterator[None]:
-    """Put those of the containers that the block replaces into the project's history."""
-    if not (command and containers and api.note_change(project, command, containers)):
+    """Put those of the containers that the block replaces into the project's history.
+
+    The engine first takes snapshots of the data of those in `saved`, and of their dependencies.
+    """
+    body = {"Command": command, "Containers": list(containers), "Snapshot": list(saved)}
+    if not (command and containers and api.note_change(project, body)):
         yield
         return
     try:
         yield
-    except SampanError:
-        with suppress(SampanError):
-            api.note_change(project, command, ())  # drops those that are still there
+    except SampanError as error:
+        with suppress(SampanError):  # also drops those that are still there
+            api.note_change(project, {"Error": error.message.partition("\n")[0]})
         raise

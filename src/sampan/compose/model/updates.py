@@ -1,7 +1,8 @@
 """Read `x-sampan.update`: whether the engine replaces a service's containers, and how.
 
     update: rolling | stop-first | recreate
-    update: {order: ..., drain: 30s, timeout: 60s, monitor: 5s, share-volumes: false}
+    update: {order: ..., drain: 30s, timeout: 60s, monitor: 5s, share-volumes: false,
+             snapshot: auto}
 
 A service's settings go before those at the top of the file. The engine gets them as labels.
 """
@@ -12,11 +13,11 @@ from typing import Any
 from sampan.compose.model.model import ComposeService, Project
 from sampan.errors import InvalidArgument
 from sampan.lib.go.goduration import parse_duration_ns
-from sampan.lib.labels import UPDATE_SETTING, fold, read_labels
+from sampan.lib.labels import SWITCH, UPDATE_SETTING, fold, read_labels
 
 ORDER, ROLLING, RECREATE = "order", "rolling", "recreate"
-_SHARE = "share-volumes"
-_CHOICES = {ORDER: (ROLLING, "stop-first", RECREATE), _SHARE: ("true", "false")}
+SHARE, SNAPSHOT = "share-volumes", "snapshot"
+_CHOICES = {ORDER: (ROLLING, "stop-first", RECREATE), SHARE: SWITCH, SNAPSHOT: ("auto", *SWITCH)}
 _TIMES = ("drain", "timeout", "monitor")
 
 
@@ -35,6 +36,15 @@ def is_rolled(project: Project, service: ComposeService, *, by_default: bool) ->
     return settings.get(ORDER) != RECREATE and (by_default or bool(settings))
 
 
+def read_snapshot(project: Project, service: str) -> str:
+    return read_update_settings(project, project.services[service]).get(SNAPSHOT, "auto")
+
+
+def is_sharing(project: Project, service: ComposeService) -> bool:
+    """Return whether two versions of the service may write to its volumes at once."""
+    return read_update_settings(project, service).get(SHARE) == "true"
+
+
 def make_update_labels(project: Project, service: ComposeService) -> dict[str, str]:
     settings = read_update_settings(project, service)
     return {UPDATE_SETTING + key: text for key, text in settings.items() if text != RECREATE}
@@ -47,8 +57,8 @@ def _read_level(extensions: Mapping[str, Any]) -> dict[str, str]:
     own = {fold(str(key)): value for key, value in own.items()}
     update = own.get("update", {})
     found = dict(update) if isinstance(update, Mapping) else {ORDER: update}
-    if _SHARE in own:
-        found[_SHARE] = own[_SHARE]
+    if SHARE in own:
+        found[SHARE] = own[SHARE]
     labels = read_labels({f"{UPDATE_SETTING}{key}": str(one).lower() for key, one in found.items()})
     return {key.removeprefix(UPDATE_SETTING): text for key, text in labels.items()}
 

@@ -21,7 +21,7 @@ from sampan.compose.apply.parallel import gather
 from sampan.compose.apply.progress import Progress
 from sampan.compose.apply.translate import check_supported, name_image
 from sampan.compose.model.model import ComposeService, Project
-from sampan.compose.model.updates import read_update_settings
+from sampan.compose.model.updates import is_sharing, read_snapshot, read_update_settings
 from sampan.compose.plan.actions import ActionKind, PlanAction, ProjectPlan
 from sampan.compose.plan.images import ImageChoice, list_other_images, plan_images
 from sampan.compose.plan.observe import ObservedProject, observe, observe_images
@@ -95,7 +95,7 @@ class Convergence:
         """Plan the images and the rest without changing anything."""
         observed = self._observe()
         images = plan_images(self._project, observed.images, self._get_image_choice())
-        return DryRun(tuple(images), plan_up(self._project, observed, self._wanted.plan))
+        return DryRun(tuple(images), self._plan_up(observed))
 
     def plan(self) -> tuple[Apply, ProjectPlan]:
         """Pull and build the images, then return the plan for the rest, with its runner."""
@@ -106,7 +106,21 @@ class Convergence:
             known = observe_images(self._api, [action.name for action in actions])
             observed = replace(observed, images={**observed.images, **known})
         apply = Apply(self._api, self._project, observed, self._progress, self._wanted.apply)
-        return apply, plan_up(self._project, observed, self._wanted.plan)
+        return apply, self._plan_up(observed)
+
+    def _plan_up(self, observed: ObservedProject) -> ProjectPlan:
+        """Plan, and warn of the data that a failed update couldn't set back."""
+        project, plan = self._project, plan_up(self._project, observed, self._wanted.plan)
+        warnings = [
+            f"{place} can't be set back if {one.key} fails: {why}"
+            for one in plan.actions
+            if one.kind is ActionKind.REPLACE and one.container
+            if not is_sharing(project, project.services[one.key])
+            for place, why in self._api.list_unsaved(
+                one.container.id, read_snapshot(project, one.key)
+            ).items()
+        ]
+        return replace(plan, warnings=(*plan.warnings, *warnings))
 
     def _fetch_images(self, actions: Sequence[PlanAction]) -> None:
         """Pull the images side by side, then build those that are asked for or failed to pull."""

@@ -18,7 +18,7 @@ from enum import StrEnum
 from sampan.compose.apply.translate import name_replica
 from sampan.compose.model.labels import HOOK
 from sampan.compose.model.model import ComposeService, Project
-from sampan.compose.model.updates import is_rolled
+from sampan.compose.model.updates import is_rolled, is_sharing
 from sampan.compose.plan.actions import ActionKind, PlanAction, ProjectPlan, Subject, collect_ids
 from sampan.compose.plan.differences import ContainerComparison
 from sampan.compose.plan.observe import ObservedContainer, ObservedProject
@@ -251,6 +251,17 @@ class _Maker:
             "its container gets another name": name != container.name,
             "its network is replaced": service.name in self._list_cut_off(),
             "its volume is replaced": bool(self._replaced_volumes & container.volumes),
+            "its replicas write to one volume, and share-volumes isn't set": (
+                len(self._observed.of_service(service.name)) > 1
+                and not is_sharing(self._project, service)
+                and any(
+                    one.source
+                    and not one.read_only
+                    and one.type in {"volume", "bind"}
+                    and not one.source.endswith(".sock")
+                    for one in service.volumes
+                )
+            ),
             "other services share its namespaces or volumes": any(
                 service.name in list_references(other) for other in sharing
             ),

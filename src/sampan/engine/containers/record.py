@@ -39,6 +39,7 @@ HEALTH_UNHEALTHY = "unhealthy"
 
 # A successor starts beside the old container, after its stop, or not at all; then that is retired.
 BESIDE, AFTER, UNSTARTED, RETIRED = "beside", "after", "unstarted", "retired"
+UNDONE = "undone"  # a successor that failed: its data are set back, and the old container may run
 
 
 class HealthResult(Struct, frozen=True):
@@ -152,13 +153,19 @@ class Succession(Struct, frozen=True):
     """A container's part in an unfinished replacement (engine/replacement), which hides it.
 
     `other` is its counterpart, `name` the name that passes between them, and `until_ns` the end of
-    a retired container's time for its connections.
+    a retired container's time for its connections. A successor has the name of its `snapshot`, the
+    ports that the old container `listened` on once it only has to get ready, and when it is undone
+    the `report` on its data. `called_off` means that a user has stopped the service.
     """
 
     role: str
     other: ContainerId
     name: str
     until_ns: int = 0
+    snapshot: str = ""
+    listened: tuple[int, ...] | None = None
+    called_off: bool = False
+    report: str = ""
 
     @property
     def is_beside(self) -> bool:
@@ -210,6 +217,12 @@ class Container(Struct, frozen=True):
         if self.asked_labels is None:
             return self.labels
         return {name: self.labels[name] for name in self.asked_labels}
+
+    @property
+    def part(self) -> Succession:
+        """The part of a container that is known to be the hidden half of an update."""
+        assert self.succession is not None
+        return self.succession
 
     @property
     def auto_remove(self) -> bool:

@@ -20,7 +20,7 @@ from contextlib import (
 from operator import attrgetter
 
 from sampan.engine.containers import record
-from sampan.engine.containers.record import Container
+from sampan.engine.containers.record import AFTER, Container
 from sampan.errors import Conflict, InvalidArgument, NotFound, Unavailable
 from sampan.lib.concurrency.locks import KeyedLocks
 from sampan.lib.concurrency.workers import Workers
@@ -283,6 +283,13 @@ class ContainerRegistry:
         """Return the hidden containers that are to replace this one, or that it has replaced."""
         records = self._records.values()
         return [one for one in records if one.succession and one.succession.other == identifier]
+
+    def find_stand_in(self, identifier: ContainerId) -> Container | None:
+        """Return the successor for which this container has to stay stopped, if there is one."""
+        hidden = self.list_counterparts(identifier)
+        return next(
+            (one for one in hidden if one.succession and one.succession.role == AFTER), None
+        )
 
     def linking(self) -> Containers:
         """Return the containers that have links to others."""

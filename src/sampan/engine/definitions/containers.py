@@ -13,7 +13,7 @@ from sampan.engine.containers.record import AFTER, BESIDE, Container, MountPoint
 from sampan.engine.containers.verb import ContainerVerb
 from sampan.engine.definitions import injected
 from sampan.engine.definitions.inspected import name_references, split_hostname
-from sampan.engine.definitions.model import ContainerDefinition, InjectedFile, ResolvedMount
+from sampan.engine.definitions.model import ContainerDefinition, ResolvedMount
 from sampan.engine.definitions.own_settings import SHORT_ID, read_own_settings, subtract_image
 from sampan.errors import NotFound
 from sampan.lib.ids import short
@@ -21,6 +21,7 @@ from sampan.lib.labels import COMPOSE, TASK_LABEL, UPDATE, read_labels
 from sampan.oci.image_config import ImageRunConfig
 from sampan.store.trees.apply import plain_extract
 from sampan.wire.containers import ContainerConfig, CreateRequest, HostSettings, NetworkingRequest
+from sampan.wire.replacement import InjectedFile
 
 _JOB_RUN = "com.docker.job.run-id"
 

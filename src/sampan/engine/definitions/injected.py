@@ -16,10 +16,10 @@ from pathlib import Path
 
 import msgspec
 
-from sampan.engine.definitions.model import InjectedFile
 from sampan.lib.atomicfile import write_atomic
 from sampan.lib.go.gotime import NANOS
 from sampan.linux.beneath import open_beneath
+from sampan.wire.replacement import InjectedFile
 
 MOST_BYTES = 16 << 20  # a larger archive is somebody's `cp`
 _FILE = "injected.json"

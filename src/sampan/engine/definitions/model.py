@@ -8,19 +8,10 @@ from sampan.wire import codec
 from sampan.wire.codec import Wire
 from sampan.wire.containers import CreateRequest
 from sampan.wire.networks import NetworkCreate
+from sampan.wire.replacement import InjectedFile
 from sampan.wire.volumes import VolumeCreate
 
 RegistryAuths = dict[str, dict[str, str]]  # `auths` of a client's config.json
-
-
-class InjectedFile(Wire, frozen=True, kw_only=True):
-    """A config or secret that Compose copied into a container; `Path` is absolute."""
-
-    Path: str
-    Content: bytes
-    Mode: int
-    Uid: int = 0
-    Gid: int = 0
 
 
 class ResolvedMount(Wire, frozen=True, kw_only=True):

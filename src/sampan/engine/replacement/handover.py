@@ -14,7 +14,7 @@ from sampan.engine.containers.record import Container, Succession
 from sampan.engine.containers.run.networking import Networking
 from sampan.engine.containers.verb import ContainerVerb
 from sampan.engine.domains.targets import list_all_requests
-from sampan.engine.replacement.readiness import check_predecessor
+from sampan.engine.replacement.readiness import check_wanted
 from sampan.errors import Conflict
 from sampan.lib.go import gotime
 from sampan.lib.ids import ContainerId
@@ -31,21 +31,20 @@ class ContainerHandover(ContainerVerb, kw_only=True):
         """Give the old container's place to the new one, show that one, and return its record."""
         async with self.registry.lock_in_time(new_id):
             old, new = self.registry.get(old_id), self.registry.get(new_id)
-            assert new.succession is not None
+            check_wanted(new_id, self.registry)
             if new.state.started_ns and not new.state.pid:
                 raise Conflict(f"the new container exited with status {new.state.exit_code}")
-            check_predecessor(new, self.registry)
             until_ns = gotime.now_ns() + int(drain_s * gotime.NANOS)
             retired = Succession(record.RETIRED, new.id, old.name, until_ns)
             ends = {**_plan_heir(old, new), **_plan_retirement(old, new.name)}
             try:
-                ports = await self._switch(old, new, ends) if new.succession.is_beside else None
+                ports = await self._switch(old, new, ends) if new.part.is_beside else None
                 _, heir = await self.registry.exchange(
                     (old.id, partial(_retire, name=new.name, ends=ends, succession=retired)),
                     (new.id, partial(_promote, name=old.name, ends=ends, ports=ports)),
                 )
             except BaseException:
-                if new.succession.is_beside and self.registry.get(old.id).state.pid:
+                if new.part.is_beside and self.registry.get(old.id).state.pid:
                     await self._switch(new, old, {**_list_endpoints(old), **_list_endpoints(new)})
                 raise
         self._announce(heir)
@@ -88,6 +87,9 @@ def _plan_heir(old: Container, new: Container) -> Endpoints:
         if former := before.get(end.network_id):
             four, six = former.virtual or former.ipv4, former.virtual6 or former.ipv6
             end = replace(end, virtual=end.ipv4 and four, virtual6=end.ipv6 and six)
+            if former.virtual or former.virtual6:
+                four, six = former.virtual and former.ipv4, former.virtual6 and former.ipv6
+                end = replace(end, former=end.ipv4 and four, former6=end.ipv6 and six)
         found[end.id] = end
     return found
 
@@ -103,6 +105,8 @@ def _plan_retirement(old: Container, name: str) -> Endpoints:
             dns_names=end.dns_names and names,
             virtual="",
             virtual6="",
+            former="",
+            former6="",
         )
         for end in _list_endpoints(old).values()
     }

@@ -1,4 +1,4 @@
-"""The last changes of each Compose project, with what it takes to make their containers again.
+"""The last changes of each project or lone container, and what it takes to make them again.
 
 A client notes a change before it begins, so that no crash loses it. A noted container counts as
 replaced once it is gone; the next note drops those that still exist. A history ends with its
@@ -6,35 +6,47 @@ project's last container: a rollback after `down` and `up` would go to some much
 """
 
 import asyncio
-import time
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
+from contextlib import suppress
+from operator import attrgetter
 
 import msgspec
 from msgspec import field
+from msgspec.structs import replace
 
 from sampan.engine.containers.record import RETIRED, Container
 from sampan.engine.containers.verb import ContainerVerb
+from sampan.engine.definitions.containers import ContainerDefinitions
 from sampan.engine.events import EngineEvent
+from sampan.engine.replacement.data import MAY_BE_CHANGED, UpdateData
+from sampan.engine.replacement.differences import describe_differences
+from sampan.errors import NotFound, SampanError
 from sampan.lib.go import gotime
-from sampan.lib.ids import short
+from sampan.lib.labels import COMPOSE
 from sampan.store.metadata import Documents
-from sampan.wire.containers import CreateRequest, NetworkingRequest
-from sampan.wire.replacement import ProjectChange, ReplacedContainer
+from sampan.volumes.snapshots import BEFORE_UPDATE, format_time
+from sampan.wire.replacement import FailedUpdate, ProjectChange, ReplacedContainer
 
 KIND = "project-history"  # of the documents
 KEPT = 10
 IMAGES_KEPT_S = 30 * 86400  # but for those of the last change
-_PROJECT = "com.docker.compose.project"
+RETRY_S = 3600
+_PROJECT, _SERVICE = f"{COMPOSE}project", f"{COMPOSE}service"
 
 
 class ProjectHistories(ContainerVerb, kw_only=True):
     """The histories of all projects. Call `load` before anything else."""
 
     documents: Documents
+    data: UpdateData
+    definitions: ContainerDefinitions
     _changes: dict[str, Sequence[ProjectChange]] = field(default_factory=dict)
     _writing: asyncio.Lock = field(default_factory=asyncio.Lock)
 
     async def load(self) -> None:
+        """Idempotent."""
+        if self._observe in self.events.observers:
+            return
         for project, body in await self.workers.run(self.documents.all):
             self._changes[project] = msgspec.json.decode(body, type=list[ProjectChange])
             self._forget_if_gone(project)
@@ -43,10 +55,11 @@ class ProjectHistories(ContainerVerb, kw_only=True):
     def _observe(self, event: EngineEvent) -> None:
         if (event.type, event.action) == ("container", "destroy"):
             self._forget_if_gone(event.attributes.get(_PROJECT, ""))
+            self._forget_if_gone(f"/{event.attributes.get('name')}")
 
     def _forget_if_gone(self, project: str) -> None:
         if project in self._changes and not any(
-            one.own_labels.get(_PROJECT) == project for one in self.registry.list()
+            name_history(one) == project for one in self.registry.list()
         ):
             del self._changes[project]
             self.background.spawn(self._erase(project), what=f"forget the history of {project}")
@@ -55,30 +68,112 @@ class ProjectHistories(ContainerVerb, kw_only=True):
         async with self._writing:
             await self.workers.run(self.documents.remove, project)
 
-    def list_changes(self, project: str) -> list[ProjectChange]:
-        """Return the last changes that replaced a container, oldest first."""
+    def list_changes(self, project: str, *, failed: bool = False) -> list[ProjectChange]:
+        """Return the last changes that replaced a container, or also `failed`, oldest first."""
         found = [
-            msgspec.structs.replace(change, Replaced=gone)
+            replace(change, Replaced=[one for one in change.Replaced if self._is_replaced(one.Id)])
             for change in self._changes.get(project, ())
-            if (gone := [one for one in change.Replaced if self._is_replaced(one.Id)])
         ]
-        return found[-KEPT:]
+        return _keep_last([one for one in found if one.Replaced or (failed and one.Failed)])
 
-    async def note_change(self, project: str, command: str, containers: Sequence[str]) -> None:
-        """Note containers that are about to be replaced, if any. Raises NoSuchContainer."""
+    async def describe_changes(self, project: str, *, failed: bool) -> list[ProjectChange]:
+        """As `list_changes`, with each container's differences from the one that replaced it."""
+        present = (one for one in self.registry.list() if name_history(one) == project)
+        later = {one.name: await self._describe(one) for one in present}
+        found: list[ProjectChange] = []
+        for change in reversed(self.list_changes(project, failed=failed)):
+            described = [
+                replace(one, Differences=describe_differences(one, later.get(one.Name, one)))
+                for one in change.Replaced
+            ]
+            later |= {one.Name: one for one in described}
+            found.insert(0, replace(change, Replaced=described))
+        return found
+
+    async def _describe(self, container: Container) -> ReplacedContainer:
+        found = await self.definitions.export(container)
+        images = [found.ImageId, *(one.ImageId for one in found.Mounts if one.ImageId)]
+        return ReplacedContainer(
+            Id=found.Id, Name=found.Name, Images=images, Config=found.Request, Files=found.Files
+        )
+
+    async def get_first_attempt(self, project: str, number: int) -> ProjectChange:
+        """Return a change, or the first of the equal attempts that failed just before it."""
+        changes = await self.describe_changes(project, failed=True)
+        changes = [one for one in changes if one.Number <= number]
+        if not changes or changes[-1].Number != number:
+            raise NotFound(f"project {project} has no change {number}")
+        found = changes.pop()
+        while changes and _is_retried(changes[-1], found):
+            found = changes.pop()
+        return found
+
+    async def note_data_returned(self, project: str, numbers: Collection[int]) -> None:
         async with self._writing:
-            changes = self.list_changes(project)
+            changes = self._changes.get(project, ())
+            marked = [
+                replace(one, DataReturned=True) if one.Number in numbers else one for one in changes
+            ]
+            await self._store(project, marked)
+
+    async def note_change(
+        self, project: str, command: str, containers: Sequence[str], snapshot: Sequence[str] = ()
+    ) -> None:
+        """Note containers that are about to be replaced, if any. Raises NoSuchContainer.
+
+        Then save the data of the containers in `snapshot`, and of their dependencies.
+        """
+        async with self._writing:
+            changes = [
+                replace(change, Replaced=left)
+                for change in self._changes.get(project, ())
+                for left in [[one for one in change.Replaced if not self._was_spared(one.Id)]]
+                if left or change.Failed
+            ]
+            changes = _keep_last(changes)
             if containers:
-                change = ProjectChange(
-                    Number=changes[-1].Number + 1 if changes else 1,
-                    Time=int(time.time()),
-                    Command=command,
-                    Replaced=[_describe(self.registry.get(one)) for one in containers],
-                )
-                changes.append(change)
-            if changes != self._changes.get(project, []):
-                await self.workers.run(self.documents.put, project, msgspec.json.encode(changes))
-                self._changes[project] = changes
+                noted = [await self._describe(self.registry.get(one)) for one in containers]
+                changes.append(replace(_begin_change(changes, command), Replaced=noted))
+            await self._store(project, changes)
+        if containers and snapshot:
+            await self.data.save_all(list(map(self.registry.get, snapshot)), changes[-1].Snapshot)
+
+    def name_snapshot(self, old: Container) -> str:
+        """Return how the names of the snapshots begin for the change that replaces a container."""
+        changes = self._changes.get(name_history(old), ())
+        return (_find_noted(changes, old.id) or _begin_change(changes, "")).Snapshot
+
+    async def note_failure(self, old: Container, new: Container, reason: str, report: str) -> None:
+        """Enter an update that was undone; `report` is about its data."""
+        failure = FailedUpdate(
+            Service=old.own_labels.get(_SERVICE, old.name),
+            Differences=describe_differences(await self._describe(old), await self._describe(new)),
+            Reason=reason,
+            LeftTraces=MAY_BE_CHANGED in report,
+        )
+        async with self._writing:
+            changes = list(self._changes.get(project := name_history(old), ()))
+            if (change := _find_noted(changes, old.id)) is None:
+                changes.append(change := _begin_change(changes, "update"))
+            left = [one for one in change.Replaced if one.Id != old.id]
+            ended = replace(change, Replaced=left, Failed=[*change.Failed, failure])
+            with suppress(SampanError, OSError):  # a full disk is no reason to stop an undo
+                await self._store(project, [ended if one is change else one for one in changes])
+
+    async def note_error(self, project: str, error: str) -> None:
+        """Enter why the last change ended before it came to the containers that are left."""
+        async with self._writing:
+            *changes, last = self._changes.get(project) or [_begin_change((), "")]
+            left = [one.Config.Labels or {} for one in last.Replaced if self._was_spared(one.Id)]
+            if left and not last.Failed:
+                services = dict.fromkeys(labels.get(_SERVICE, "") for labels in left)
+                failed = [FailedUpdate(Service=one, Reason=error) for one in services]
+                await self._store(project, [*changes, replace(last, Failed=failed)])
+
+    async def _store(self, project: str, changes: list[ProjectChange]) -> None:
+        if changes != self._changes.get(project, []):
+            await self.workers.run(self.documents.put, project, msgspec.json.encode(changes))
+            self._changes[project] = changes
 
     def map_images(self) -> dict[str, int]:
         """Map the images that a rollback may need to how many changes ago they were replaced."""
@@ -94,25 +189,45 @@ class ProjectHistories(ContainerVerb, kw_only=True):
         ]
         return {image: ago for ago, image in sorted(found, reverse=True)}
 
+    def _was_spared(self, identifier: str) -> bool:
+        """Return whether a noted container is still there, and no update is at work on it."""
+        found = self.registry.find(identifier)
+        return bool(
+            found and not found.succession and not self.registry.list_counterparts(found.id)
+        )
+
     def _is_replaced(self, identifier: str) -> bool:
         found = self.registry.find(identifier)
         return found is None or bool(found.succession and found.succession.role == RETIRED)
 
 
-def _describe(container: Container) -> ReplacedContainer:
-    """Return the request that makes the container again from the same image."""
-    config = msgspec.structs.asdict(container.config)
-    config["Labels"] = dict(container.own_labels)
-    if config["Hostname"] == short(container.id):
-        config["Hostname"] = ""
-    asked = {name: one.asked for name, one in container.networks.items()}
-    return ReplacedContainer(
-        Id=container.id,
-        Name=container.name,
-        Images=[container.image_id, *(one.image_id for one in container.mounts if one.image_id)],
-        Config=CreateRequest(
-            **config,
-            HostConfig=container.host,
-            NetworkingConfig=NetworkingRequest(EndpointsConfig=asked),
-        ),
+def name_history(container: Container) -> str:
+    """Return the key of a container's history: its project, or else its name after a slash."""
+    return container.own_labels.get(_PROJECT) or f"/{container.name}"
+
+
+def _begin_change(earlier: Sequence[ProjectChange], command: str) -> ProjectChange:
+    number, now_ns = earlier[-1].Number + 1 if earlier else 1, gotime.now_ns()
+    name = f"{BEFORE_UPDATE}{format_time(now_ns)}.{number}"
+    time_s = now_ns // gotime.NANOS
+    return ProjectChange(Number=number, Time=time_s, Command=command, Replaced=[], Snapshot=name)
+
+
+def _find_noted(changes: Sequence[ProjectChange], identifier: str) -> ProjectChange | None:
+    noted = (one for one in reversed(changes) if any(identifier == c.Id for c in one.Replaced))
+    return next(noted, None)
+
+
+def _keep_last(changes: list[ProjectChange]) -> list[ProjectChange]:
+    """Return the last changes; failed ones displace none that a rollback can undo."""
+    done, failed = (
+        [one for one in changes if bool(one.Replaced) is is_done] for is_done in (True, False)
     )
+    return sorted(done[-KEPT:] + failed[-KEPT:], key=attrgetter("Number"))
+
+
+def _is_retried(failed: ProjectChange, later: ProjectChange) -> bool:
+    """Return whether a change repeated a failed one at once, on the data which that one left."""
+    tried = [one.Differences for one in later.Replaced] + [one.Differences for one in later.Failed]
+    is_same = any(one.LeftTraces and one.Differences in tried for one in failed.Failed)
+    return is_same and not failed.DataReturned and later.Time - failed.Time < RETRY_S

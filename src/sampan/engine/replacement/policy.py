@@ -7,29 +7,35 @@ from msgspec import Struct
 from sampan.engine.containers.create.ports import list_port_requests
 from sampan.engine.containers.create.validate import parse_container_mode
 from sampan.engine.containers.record import Container
+from sampan.engine.containers.run.health_rules import make_probe
 from sampan.errors import InvalidArgument
 from sampan.lib.go.goduration import parse_duration_ns
 from sampan.lib.go.gotime import NANOS
 from sampan.lib.labels import UPDATE_SETTING
 from sampan.network.model import BRIDGE, HOST, NULL_DRIVER
 
+TIMEOUT_S = 60.0
+
 
 class ReplacePolicy(Struct, frozen=True):
     stop_first: bool
     share_volumes: bool
     drain_s: float  # for the old container's connections
-    timeout_s: float  # for the new container to become ready
+    timeout_s: float | None  # for the new container to become ready; None if it isn't set
     monitor_s: float  # that it must stay up, if it has no health check
+    snapshot: str  # auto, true or false
 
 
 def read_policy(labels: Mapping[str, str]) -> ReplacePolicy:
     """Read the policy from the labels that a container's maker set. Raises InvalidArgument."""
 
-    def read_switch(key: str, off: str, on: str) -> bool:
-        text = labels.get(UPDATE_SETTING + key, off)
-        if text not in {off, on}:
-            raise InvalidArgument(f'invalid update setting {key} "{text}": use {off} or {on}')
-        return text == on
+    def read_word(key: str, *words: str) -> str:
+        text = labels.get(UPDATE_SETTING + key, words[0])
+        if text not in words:
+            raise InvalidArgument(
+                f'invalid update setting {key} "{text}": use {" or ".join(words)}'
+            )
+        return text
 
     def read_seconds(key: str, default: str) -> float:
         text = labels.get(UPDATE_SETTING + key, default)
@@ -42,12 +48,26 @@ def read_policy(labels: Mapping[str, str]) -> ReplacePolicy:
         return seconds
 
     return ReplacePolicy(
-        stop_first=read_switch("order", "rolling", "stop-first"),
-        share_volumes=read_switch("share-volumes", "false", "true"),
+        stop_first=read_word("order", "rolling", "stop-first") == "stop-first",
+        share_volumes=read_word("share-volumes", "false", "true") == "true",
         drain_s=read_seconds("drain", "30s"),
-        timeout_s=read_seconds("timeout", "60s"),
+        timeout_s=read_seconds("timeout", "") if f"{UPDATE_SETTING}timeout" in labels else None,
         monitor_s=read_seconds("monitor", "5s"),
+        snapshot=read_word("snapshot", "auto", "true", "false"),
     )
+
+
+def choose_timeout_s(policy: ReplacePolicy, container: Container) -> float:
+    """Return a container's time to become ready: at least what its health check allows it.
+
+    A timeout that is set overrules the check's default interval, but none of its own times.
+    """
+    timeout_s = TIMEOUT_S if policy.timeout_s is None else policy.timeout_s
+    check = container.config.Healthcheck
+    if check is None or (probe := make_probe(check, container.config.Shell)) is None:
+        return timeout_s
+    interval_ns = probe.interval_ns if policy.timeout_s is None else check.Interval
+    return max(timeout_s, (probe.start_period_ns + probe.retries * interval_ns) / NANOS)
 
 
 def explain_stop_first(

@@ -1,38 +1,35 @@
 """Watch the two containers of a replacement: is the new one ready, is the old one still in use?"""
 
 import asyncio
-from collections.abc import Iterator
+import time
+from collections.abc import Callable, Collection, Iterator
 from contextlib import suppress
 from pathlib import Path
 
-from msgspec import Struct
-
-from sampan.engine.containers.live import WaitOutcome
 from sampan.engine.containers.record import HEALTH_HEALTHY, Container
 from sampan.engine.containers.registry import ContainerRegistry
+from sampan.engine.containers.run.health import HealthChecks
 from sampan.engine.containers.verb import ContainerVerb
 from sampan.engine.domains.targets import list_all_requests
-from sampan.engine.replacement.policy import ReplacePolicy
+from sampan.engine.replacement.data import UpdateData
+from sampan.engine.replacement.drain import ConnectionWatch
+from sampan.engine.replacement.policy import choose_timeout_s, read_policy
 from sampan.errors import Conflict
-from sampan.lib.go import gotime
+from sampan.lib.ids import ContainerId
 
 LOOK_S = 0.1
-_LISTEN, _ENDED = "0A", ("06", "07")  # TCP states in /proc/net/tcp; TIME_WAIT and CLOSE
+WRITING_S = 30.0  # a container that changed its data this recently gets as much more time,
+LONGEST_S = 900.0  # up to this in all, unless its timeout is set
+_LISTEN = "0A"  # the TCP state in /proc/net/tcp
 
 
-class SocketCensus(Struct, frozen=True):
-    """The TCP ports on which others can reach a container, and its connections on them."""
-
-    listening: frozenset[int]
-    connections: int
+class UpdateCalledOff(Conflict):
+    """A user ended an update; that is no fault of the new version."""
 
 
-def count_sockets(pid: int) -> SocketCensus:
-    """Count the sockets in a process's network namespace, without loopback's. Blocks."""
-    sockets = list(_read_sockets(pid))
-    listening = frozenset(port for port, state in sockets if state == _LISTEN)
-    used = [port for port, state in sockets if state not in {_LISTEN, *_ENDED}]
-    return SocketCensus(listening, sum(port in listening for port in used))
+def list_listening(pid: int) -> frozenset[int]:
+    """Return the TCP ports on which others can reach a process's network namespace. Blocks."""
+    return frozenset(port for port, state in _read_sockets(pid) if state == _LISTEN)
 
 
 def _read_sockets(pid: int) -> Iterator[tuple[int, str]]:
@@ -52,63 +49,91 @@ def _is_loopback(text: str) -> bool:
     return last.endswith("7F") if is_four else (prefix, last) == ("", "01000000")
 
 
-def check_predecessor(new: Container, registry: ContainerRegistry) -> None:
-    """Raise Conflict if a user has done something else with the container to be replaced."""
-    assert new.succession is not None
-    old = registry.find(new.succession.other)
-    if old is None or old.name != new.succession.name:
-        raise Conflict("the old container was removed or renamed meanwhile")
-    if new.succession.is_beside and old.state.manually_stopped and not old.state.running:
-        raise Conflict("the old container was stopped meanwhile")
+def check_wanted(new_id: ContainerId, registry: ContainerRegistry) -> None:
+    """Raise UpdateCalledOff if a user has stopped, removed or renamed the service meanwhile."""
+    new = registry.find(new_id)
+    part = new.succession if new else None
+    old = registry.find(part.other) if part else None
+    if part is None or old is None or old.name != part.name:
+        raise UpdateCalledOff("the container was removed or renamed meanwhile")
+    if part.called_off or (part.is_beside and old.state.manually_stopped and not old.state.running):
+        raise UpdateCalledOff("the container was stopped meanwhile")
 
 
 class ReadinessWatch(ContainerVerb, kw_only=True):
-    async def await_ready(
-        self,
-        new: Container,
-        ended: asyncio.Future[WaitOutcome],
-        listened: frozenset[int],
-        policy: ReplacePolicy,
-    ) -> None:
-        """Wait until the container is healthy, or else listens and has stayed up.
+    probes: HealthChecks
+    data: UpdateData
 
-        `listened` are the ports of its predecessor. Raises Conflict with the reason.
+    async def await_unpaused(self, new: Container) -> None:
+        """Wait while a half of this successor's update is paused. Raises UpdateCalledOff."""
+        check_wanted(new.id, self.registry)
+        while any(self.registry.get(one).state.paused for one in (new.id, new.part.other)):
+            await asyncio.sleep(LOOK_S)
+            check_wanted(new.id, self.registry)
+
+    async def await_ready(self, container: Container, successor: Container | None = None) -> None:
+        """Wait until a container is healthy, or else listens and has stayed up.
+
+        `successor` is the hidden half of its update: it has the settings, and the ports that the
+        old container listened on. Pauses don't count. Raises Conflict with the reason.
         """
-        clock = asyncio.get_running_loop().time
-        deadline = clock() + policy.timeout_s
-        while not ended.done():
-            present = self.registry.get(new.id)
-            check_predecessor(new, self.registry)
-            lack = await self._find_lack(present, listened)
-            up_s = (gotime.now_ns() - present.state.started_ns) / gotime.NANOS
-            is_steady = present.state.health is not None or up_s >= policy.monitor_s
-            if not lack and is_steady and present.state.pid and not ended.done():
-                return
-            if lack and clock() > deadline:
-                raise Conflict(f"the new container {lack} after {policy.timeout_s:g} s")
-            await asyncio.wait([ended], timeout=LOOK_S)
-        raise Conflict(f"the new container exited with status {ended.result().exit_code}")
+        policy = read_policy((successor or container).own_labels)
+        part = successor.succession if successor else None
+        listened = (part.listened if part else None) or ()
+        limit_s, waited_s, up_s = choose_timeout_s(policy, container), 0.0, 0.0
+        with self.probes.awaiting(container):
+            while True:
+                if successor:
+                    await self.await_unpaused(successor)
+                begun, present = time.monotonic(), self.registry.get(container.id)
+                lack = await self._find_lack(present, listened)
+                if not lack and (present.state.health is not None or up_s >= policy.monitor_s):
+                    return
+                if lack and waited_s > limit_s:
+                    may_last = policy.timeout_s is None and waited_s < LONGEST_S
+                    if not (may_last and await self.data.has_written(present, WRITING_S)):
+                        raise Conflict(f"{lack} after {limit_s:g} s")
+                    limit_s += WRITING_S
+                await asyncio.sleep(LOOK_S)
+                is_same_run = self.registry.get(container.id).state.pid == present.state.pid != 0
+                waited_s += (step_s := time.monotonic() - begun)
+                up_s = up_s + step_s if is_same_run else 0.0
 
-    async def _find_lack(self, new: Container, listened: frozenset[int]) -> str:
-        if (health := new.state.health) is not None:
+    async def _find_lack(self, container: Container, listened: Collection[int]) -> str:
+        """Return why a container isn't ready; raise Conflict if it has ended for good."""
+        if not container.state.pid:
+            exited = f"exited with status {container.state.exit_code}"
+            if container.succession or not container.state.restarting:
+                raise Conflict(exited)
+            return f"{exited} and is restarting"
+        if (health := container.state.health) is not None:
             said = health.log[-1].output.strip()[-200:] if health.log else ""
             lack = f"isn't healthy ({said})" if said else "isn't healthy"
             return "" if health.status == HEALTH_HEALTHY else lack
-        listening = (await self.workers.run(count_sockets, new.state.pid)).listening
-        requests = list_all_requests(new)
+        listening = await self.workers.run(list_listening, container.state.pid)
+        requests = list_all_requests(container)
         published = {one.container_port for one in requests if one.proto == "tcp"}
-        if missing := (published & listened) - listening:
+        if missing := published.intersection(listened) - listening:
             return f"doesn't listen on port {min(missing)}"
         return "doesn't listen on any port" if listened and not listening else ""
 
-    async def await_drained(self, old: Container) -> None:
-        """Wait until a retired container has no connection, no successor or no time left."""
-        assert old.succession is not None
-        while gotime.now_ns() < old.succession.until_ns:
+    async def watch_connections(self, old: Container) -> ConnectionWatch:
+        """Begin to watch a retired container's connections. Raises OSError."""
+        ports = await self.workers.run(list_listening, old.state.pid)
+        has_followers = bool(self.events.listeners)
+        return await self.workers.run(
+            lambda: ConnectionWatch(Path(old.sandbox), ports, has_followers=has_followers)
+        )
+
+    async def await_drained(
+        self, old: Container, watch: ConnectionWatch, until: float, is_drained: Callable[[], bool]
+    ) -> None:
+        """Wait until a retired container is drained, either half has ended, or time is up."""
+        while time.monotonic() < until:
             await asyncio.sleep(LOOK_S * 2)  # first: a handshake may be on its way
-            present = self.registry.find(old.id)
-            heir = self.registry.find(old.succession.other)
-            if present is None or heir is None or heir.state.status == "exited":
+            halves = map(self.registry.find, (old.id, old.part.other))
+            if not all(one and one.state.running for one in halves):
                 return
-            if not (await self.workers.run(count_sockets, present.state.pid)).connections:
+            await self.workers.run(watch.look)
+            if is_drained():
                 return

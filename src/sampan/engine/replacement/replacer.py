@@ -1,7 +1,7 @@
 """Replace a container by a new one, which gets its name; or leave the old one as it was.
 
     rolling     create -> start beside the old one -> ready -> COMMIT -> drain -> remove the old one
-    stop-first  create -> stop the old one -> start -> ready -> COMMIT -> remove the old one
+    stop-first  create -> stop the old one -> snapshot -> start -> ready -> COMMIT -> remove it
 
 The records are the journal. Before the commit (handover.py) the new container has a `succession`,
 after it the old one; either way that container is hidden from lists and is the one to be removed.
@@ -11,47 +11,53 @@ on when its caller is cancelled.
 
 import asyncio
 import logging
-from collections.abc import Awaitable, Callable
-from contextlib import suppress
+import time
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from contextlib import asynccontextmanager, suppress
 from functools import partial
 
-import msgspec
 from msgspec import Struct, field
 from msgspec.structs import replace
 
+from sampan.engine.causes import caused_by
 from sampan.engine.containers import record
-from sampan.engine.containers.create.create import Creator, PlannedContainer
-from sampan.engine.containers.io.logs import LogReading, LogSelection
+from sampan.engine.containers.create.create import Creator
 from sampan.engine.containers.record import Container, Succession
 from sampan.engine.containers.run.remove import RemovalInProgress, Remover
 from sampan.engine.containers.run.start import ContainerStarter
-from sampan.engine.containers.run.stop import Stopper
+from sampan.engine.containers.run.stop import Stopper, choose_stop_signal
 from sampan.engine.containers.verb import ContainerVerb
+from sampan.engine.definitions.containers import describe_mount, plan_again
+from sampan.engine.definitions.model import ContainerDefinition
+from sampan.engine.replacement.drain import IDLE_S
 from sampan.engine.replacement.handover import ContainerHandover
-from sampan.engine.replacement.policy import ReplacePolicy, explain_stop_first, read_policy
-from sampan.engine.replacement.readiness import ReadinessWatch, count_sockets
-from sampan.errors import Conflict, NotFound, NotModified, SampanError, Unsupported
+from sampan.engine.replacement.history import ProjectHistories
+from sampan.engine.replacement.policy import explain_stop_first, read_policy
+from sampan.engine.replacement.readiness import ReadinessWatch, check_wanted, list_listening
+from sampan.engine.replacement.undo import INTERRUPTED, UpdateUndo, quote_log
+from sampan.errors import (
+    Conflict,
+    NotFound,
+    NotModified,
+    SampanError,
+    SystemFailed,
+    Unavailable,
+    Unsupported,
+)
+from sampan.lib.go import gotime
 from sampan.lib.ids import ContainerId, short
 from sampan.lib.labels import TASK_LABEL, read_labels
 from sampan.lib.log import fields
 from sampan.wire.containers import CreateRequest
+from sampan.wire.replacement import InjectedFile
 
 log = logging.getLogger(__name__)
 
-LOG_LINES = 20
 UNDO_S = 10.0  # that a starting daemon waits for an undo, before it serves clients
 
 # Hears of each stage, with its container and a detail, and may hold the replacement up:
 # "created" (why it is stop-first), "started", "switched", "stopping" (the old container).
 StageListener = Callable[[str, Container, str], Awaitable[None]]
-
-
-class ReplaceFailed(Conflict):
-    def __init__(self, name: str, reason: str, log_lines: list[str]) -> None:
-        lines = "".join(f"\n  {line}" for line in log_lines)
-        told = f"; its last log lines:{lines}" if lines else ""
-        super().__init__(f"the update of {name} was undone: {reason}{told}")
-        self.reason, self.log_lines = reason, log_lines
 
 
 async def _ignore_stage(_stage: str, _container: Container, _detail: str) -> None:
@@ -66,6 +72,7 @@ class ReplaceOptions(Struct, frozen=True):
     renew_volumes: bool = False  # don't carry anonymous volumes over
     stop_timeout_s: int | None = None
     listener: StageListener = _ignore_stage
+    files: Sequence[InjectedFile] = ()
 
 
 _USUAL = ReplaceOptions()
@@ -76,7 +83,8 @@ class Replacer(ContainerVerb, kw_only=True):
     starter: ContainerStarter
     stopper: Stopper
     remover: Remover
-    logs: LogReading
+    undoer: UpdateUndo
+    histories: ProjectHistories
     watch: ReadinessWatch
     handover: ContainerHandover
     _busy: set[ContainerId] = field(default_factory=set)
@@ -86,12 +94,15 @@ class Replacer(ContainerVerb, kw_only=True):
     ) -> Container:
         """Replace a container and return the new one, which runs if the old one did.
 
-        Raises ReplaceFailed after an undo, and the errors of a creation before any change.
+        Raises ReplaceFailed or UpdateCalledOff after an undo, and a creation's errors before.
         """
+        await self.live.freezes.wait(self.registry.get(text))
         old = await self.stopper.wait_settled(text)
         if old.auto_remove or TASK_LABEL in old.own_labels:
             raise Unsupported(f"{old.name} can't be replaced: it is a task, or removes itself")
-        if old.id in self._busy or old.succession is not None:
+        halves = (one.succession for one in self.registry.list_counterparts(old.id))
+        is_tried = any(part and part.role != record.RETIRED for part in halves)
+        if old.id in self._busy or old.succession or is_tried:
             raise Conflict(f"container {old.name} is already being replaced")
         self._busy.add(old.id)
         outcome: list[Container | Exception] = []
@@ -113,46 +124,59 @@ class Replacer(ContainerVerb, kw_only=True):
     async def _replace(
         self, old: Container, request: CreateRequest, options: ReplaceOptions
     ) -> Container:
-        policy = read_policy(read_labels(request.Labels))
-        new, why = await self._create(old, request, policy, options)
-        try:
+        new, why = await self._create(old, request, options)
+
+        async def begin() -> None:
             await options.listener("created", new, why)
             if old.state.running:
-                await self._try_out(old, new, policy, options)
-            heir = await self.handover.commit(old.id, new.id, policy.drain_s)
+                await self._start(old, new, options)
+
+        return await self._conclude(new, begin, options)
+
+    async def _conclude(
+        self, new: Container, begin: Callable[[], Awaitable[None]] | None, options: ReplaceOptions
+    ) -> Container:
+        """Let a successor take over once it is ready, or undo its update."""
+        old_id = new.part.other
+        try:
+            if begin:
+                await begin()
+            if new.part.role != record.UNSTARTED:
+                await self._await_ready(self.registry.get(new.id))
+            heir = await self.handover.commit(old_id, new.id, read_policy(new.own_labels).drain_s)
         except Exception as error:
-            lines = await self._read_last_lines(new)
-            await self._undo(new)
-            if not isinstance(error, SampanError):
-                raise
-            raise ReplaceFailed(old.name, error.message, lines) from error
-        log.info(fields("container.replaced", id=old.id, by=heir.id, stop_first=why))
+            if any(map(self.stopper.restarts.is_held, (old_id, new.id))):
+                raise Unavailable("the engine is shutting down; it undoes this later") from error
+            if not isinstance(error, SampanError | OSError):
+                log.exception("update broke off id=%s", old_id)
+            reason = SystemFailed(error).message if isinstance(error, OSError) else str(error)
+            raise await self.undoer.undo(new, reason) from error
+        log.info(fields("container.replaced", id=old_id, by=heir.id, role=new.part.role))
         await options.listener("switched", heir, "")
-        if retired := self.registry.find(old.id):
+        if retired := self.registry.find(old_id):
             await self._retire(retired, options)
         return heir
 
     async def _create(
-        self, old: Container, request: CreateRequest, policy: ReplacePolicy, options: ReplaceOptions
+        self, old: Container, request: CreateRequest, options: ReplaceOptions
     ) -> tuple[Container, str]:
         """Create the hidden successor; also return why it can't start beside the old container."""
-        planned = await self.creator.plan(
-            msgspec.structs.replace(request, Image=options.image_id or request.Image),
-            name=f"{short(old.id)}_{old.name}",
-            platform=options.platform,
+        policy = read_policy(read_labels(request.Labels))
+        definition = ContainerDefinition(
+            Name=f"{short(old.id)}_{old.name}",
+            ImageId=options.image_id,
+            Request=request,
+            Mounts=[] if options.renew_volumes else list(map(describe_mount, old.mounts)),
+            Files=list(options.files),
         )
-        if not options.renew_volumes:
-            planned = _inherit_volumes(planned, old)
-        new = replace(
-            planned.container,
-            config=msgspec.structs.replace(planned.container.config, Image=request.Image),
-            mounts=tuple(plan.point for plan in planned.mounts),
-        )
+        planned = await plan_again(self.creator, definition, options.platform)
+        new = planned.container
         why = explain_stop_first(old, new, policy, self.registry.list())
         if self.handover.networking.service.needs_link_rules and self._list_linking(old):
             why = why or "the firewall's rules for its links name its address"
         role = record.BESIDE if not why else record.AFTER if old.state.running else record.UNSTARTED
-        new = replace(new, succession=Succession(role, old.id, old.name))
+        snapshot = f"{self.histories.name_snapshot(old)}-{short(new.id)}"
+        new = replace(new, succession=Succession(role, old.id, old.name, snapshot=snapshot))
         self.events.hidden.add(new.id)
         try:
             await self.creator.make_all([replace(planned, container=new)])
@@ -161,21 +185,44 @@ class Replacer(ContainerVerb, kw_only=True):
             raise
         return self.registry.get(new.id), why
 
-    async def _try_out(
-        self, old: Container, new: Container, policy: ReplacePolicy, options: ReplaceOptions
-    ) -> None:
-        """Start the successor, after stopping the old container if need be; wait until ready."""
-        assert new.succession is not None
-        listened = (await self.workers.run(count_sockets, old.state.pid)).listening
-        if not new.succession.is_beside:
+    async def _start(self, old: Container, new: Container, options: ReplaceOptions) -> None:
+        """Start the successor; if need be, stop the old container and save its data first."""
+        listened = tuple(await self.workers.run(list_listening, old.state.pid))
+
+        @asynccontextmanager
+        async def stopped() -> AsyncIterator[None]:
+            if not old.state.paused:
+                await self.watch.await_unpaused(new)
             await self._stop(old, options)
-        ended = self.live.wait_for_exit(new.id)
+            yield
+
+        if not new.part.is_beside:
+            await self.watch.data.save_own(
+                new, stopped(), lambda _: check_wanted(new.id, self.registry)
+            )
+        await self.watch.await_unpaused(new)
+        await self.starter.start(new.id)
+        await options.listener("started", new, "")
+        await self.registry.update(new.id, partial(_mark_started, listened=listened))
+
+    async def _await_ready(self, new: Container) -> None:
         try:
-            await self.starter.start(new.id)
-            await options.listener("started", new, "")
-            await self.watch.await_ready(new, ended, listened, policy)
-        finally:
-            ended.cancel()
+            await self.watch.await_ready(new, new)
+        except Conflict as error:
+            raise Conflict(f"the new container {error.message}") from error
+
+    async def check_first(self, text: str) -> None:
+        """Wait until a container that replaces none is ready, or has ended with status 0.
+
+        Raises Conflict with the reason and its last log lines; the container stays as it is.
+        """
+        container = await self.stopper.wait_settled(text)
+        try:
+            await self.watch.await_ready(container)
+        except Conflict as error:
+            if (state := self.registry.get(container.id).state).running or state.exit_code:
+                lines = quote_log(await self.undoer.read_last_lines(container))
+                raise Conflict(f"container {container.name} {error.message}{lines}") from error
 
     async def _stop(self, old: Container, options: ReplaceOptions) -> None:
         if old.state.status == "running":
@@ -183,72 +230,75 @@ class Replacer(ContainerVerb, kw_only=True):
         with suppress(NotModified, NotFound):
             await self.stopper.stop(old.id, options.stop_timeout_s)
 
-    async def _read_last_lines(self, container: Container) -> list[str]:
-        lines: list[str] = []
-        with suppress(SampanError, OSError):  # its log driver keeps nothing
-            async for batch in self.logs.records(container, LogSelection(tail=LOG_LINES)):
-                lines += [one.log.rstrip()[:500] for one in batch]
-        return lines
-
-    async def _undo(self, new: Container) -> None:
-        """Remove a successor that didn't take over, and start the container that made room."""
-        assert new.succession is not None
-        with suppress(NotModified, NotFound):
-            await self.stopper.stop(new.id, 0)
-        try:
-            old = self.registry.find(new.succession.other)
-            if new.succession.role == record.AFTER and old and old.state.manually_stopped:
-                with suppress(NotFound):  # a killed daemon may have left its stop unfinished
-                    await self.stopper.restart(old.id)
-        finally:
-            is_used = new.succession.other in self.registry  # else inherited volumes would go too
-            with suppress(NotFound, RemovalInProgress):
-                await self.remover.remove(new.id, force=True, volumes=is_used)
-            self.events.hidden.discard(new.id)
+    async def _drain(self, old: Container, options: ReplaceOptions) -> None:
+        """Stop a retired container when its connections allow it (drain.py)."""
+        heir = self.registry.get(old.part.other)
+        left_s = (old.part.until_ns - gotime.now_ns()) / gotime.NANOS
+        until = time.monotonic() + min(left_s, read_policy(heir.own_labels).drain_s)
+        with await self.watch.watch_connections(old) as seen:
+            await self.watch.await_drained(old, seen, until, seen.may_signal)
+            if seen.open and time.monotonic() < until and self.registry.get(old.id).state.pid:
+                await options.listener("stopping", old, "")
+                await self.stopper.kill(old.id, str(choose_stop_signal(old)))
+                calm = time.monotonic() + IDLE_S  # by then a last request has shown its length
+                await self.watch.await_drained(
+                    old, seen, until, lambda: time.monotonic() > calm and not seen.list_busy()
+                )
+                # A second stop signal means "at once" to many servers.
+                await self.stopper.stop(old.id, options.stop_timeout_s, "CONT")
 
     async def _retire(self, old: Container, options: ReplaceOptions = _USUAL) -> None:
         """Move the links to a replaced container, let its connections end, and remove it."""
-        assert old.succession is not None
-        if heir := self.registry.find(old.succession.other):
+        if heir := self.registry.find(old.part.other):
             for parent in self._list_linking(old):
                 with suppress(NotFound):
                     await self.registry.update(parent.id, partial(_relink, old=old.id, new=heir.id))
             await self.starter.bundles.refresh_parents(heir)
         if old.state.pid:
-            await self.watch.await_drained(old)
-        await self._stop(old, options)
+            with suppress(NotFound, NotModified, Conflict, FileNotFoundError):  # it has ended
+                await self._drain(old, options)
+        await self._stop(self.registry.find(old.id) or old, options)
         with suppress(NotFound, RemovalInProgress):
             await self.remover.remove(old.id, force=True)
+        await self.watch.data.expire()
 
     def _list_linking(self, target: Container) -> list[Container]:
         linking = self.registry.linking()
         return [one for one in linking if any(to.container_id == target.id for to in one.links)]
 
     async def recover(self) -> None:
-        """Undo the replacements that an earlier daemon didn't commit, and complete the others."""
+        """Complete or undo an earlier daemon's replacements.
+
+        A stop-first successor that only has to get ready goes on: it may be migrating.
+        """
+        await self.histories.load()
         undoing = []
-        for one in self.registry.list():
-            if one.succession is None:
-                continue
-            if one.succession.role == record.RETIRED:
-                self.background.spawn(self._retire(one), what=f"retire {one.id}")
-            else:
+        with caused_by("the recovery of an update", lasting=True):
+            for one in (one for one in self.registry.list() if one.succession):
+                if one.part.role == record.RETIRED:
+                    self.background.spawn(self._retire(one), what=f"retire {one.id}")
+                    continue
                 self.events.hidden.add(one.id)
-                undoing.append(self.background.spawn(self._undo(one), what=f"undo {one.id}"))
+                if (
+                    one.part.role == record.AFTER
+                    and one.part.listened is not None
+                    and one.state.pid
+                ):
+                    self.background.spawn(_settle(self._conclude(one, None, _USUAL)), what=one.name)
+                else:
+                    undo = self.undoer.undo(one, INTERRUPTED)
+                    undoing.append(self.background.spawn(_settle(undo), what=one.name))
         if undoing:
             await asyncio.wait(undoing, timeout=UNDO_S)
 
 
-def _inherit_volumes(planned: PlannedContainer, old: Container) -> PlannedContainer:
-    """Put the old container's volumes in the place of new anonymous ones."""
-    names = {point.destination: point.name for point in old.mounts if point.type == "volume"}
-    mounts = [
-        replace(plan, point=replace(plan.point, name=names.get(plan.point.destination, "")))
-        if plan.point.type == "volume" and not plan.point.name
-        else plan
-        for plan in planned.mounts
-    ]
-    return replace(planned, mounts=mounts)
+async def _settle(work: Awaitable[object]) -> None:
+    with suppress(SampanError):  # the history and the recorder know how the update ended
+        await work
+
+
+def _mark_started(new: Container, *, listened: tuple[int, ...]) -> Container:
+    return replace(new, succession=replace(new.part, listened=listened))
 
 
 def _relink(parent: Container, *, old: ContainerId, new: ContainerId) -> Container:

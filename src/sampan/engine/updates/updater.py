@@ -26,7 +26,8 @@ from sampan.engine.containers.record import Container
 from sampan.engine.containers.verb import ContainerVerb
 from sampan.engine.images.remote.pull import Puller
 from sampan.engine.images.tag import Tagger
-from sampan.engine.replacement.replacer import ReplaceFailed, ReplaceOptions, Replacer
+from sampan.engine.replacement.replacer import ReplaceOptions, Replacer
+from sampan.engine.replacement.undo import ReplaceFailed
 from sampan.engine.updates import rules
 from sampan.engine.updates.reconnect import list_names
 from sampan.engine.updates.releases import Releases, read_credentials

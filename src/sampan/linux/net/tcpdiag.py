@@ -15,7 +15,7 @@ from ipaddress import IPv4Address, IPv6Address, ip_address
 from msgspec import Struct
 
 from sampan.linux.net.netlink import Netlink
-from sampan.linux.net.rtmessages import ACK, DUMP, NetlinkError, Request
+from sampan.linux.net.rtmessages import ACK, DUMP, NetlinkError, Request, attributes
 
 _NETLINK_SOCK_DIAG = 4
 _BY_FAMILY, _DESTROY = 20, 21
@@ -26,10 +26,16 @@ _REQUEST = struct.Struct("=BBBxI")  # family, protocol, extensions, states; a so
 _ID_BYTES = 48
 _PORTS = struct.Struct(">HH")
 _HEAD = struct.Struct("=BBBB")  # family, state, timer, retransmissions; a socket's id follows
+_MESSAGE_BYTES, _INFO = 72, 2  # struct inet_diag_msg; INET_DIAG_INFO, also the bit that asks for it
+# Of struct tcp_info: ms since data was sent and received; bytes acknowledged, received and unsent.
+_TRAFFIC = struct.Struct("=44xI4xI64xQQ8xI")
 
 
 class TcpConnection(Struct, frozen=True):
-    """A TCP connection. `repeats` counts the retransmissions of its oldest unacknowledged data."""
+    """A TCP connection. `repeats` counts the retransmissions of its oldest unacknowledged data.
+
+    `silent_s` is the time since this end sent its last data; 0 if it has more, or heard more since.
+    """
 
     local_port: int
     remote: IPv4Address | IPv6Address
@@ -37,6 +43,13 @@ class TcpConnection(Struct, frozen=True):
     repeats: int
     family: int
     id: bytes
+    silent_s: float = 0.0
+    sent_bytes: int = 0
+    received_bytes: int = 0
+
+    def has_talked_since(self, earlier: "TcpConnection") -> bool:
+        """Return whether data has gone both ways since an earlier look at this connection."""
+        return self.sent_bytes > earlier.sent_bytes and self.received_bytes > earlier.received_bytes
 
 
 def list_established(*, local_port: int = 0, remote_port: int = 0) -> list[TcpConnection]:
@@ -45,7 +58,7 @@ def list_established(*, local_port: int = 0, remote_port: int = 0) -> list[TcpCo
     found: list[TcpConnection] = []
     with Netlink(_NETLINK_SOCK_DIAG) as netlink:
         for family in (socket.AF_INET, socket.AF_INET6):
-            wanted = _REQUEST.pack(family, socket.IPPROTO_TCP, 0, 1 << _ESTABLISHED) + id_
+            wanted = _REQUEST.pack(family, socket.IPPROTO_TCP, _INFO, 1 << _ESTABLISHED) + id_
             found += map(_parse_connection, netlink.ask(Request(_BY_FAMILY, DUMP, wanted)))
     return found
 
@@ -66,6 +79,8 @@ def _parse_connection(body: bytes) -> TcpConnection:
     id_ = body[_HEAD.size : _HEAD.size + _ID_BYTES]
     local_port, remote_port = _PORTS.unpack_from(id_)
     remote = ip_address(id_[20 : 24 if family == socket.AF_INET else 36])
+    info = dict(attributes(body, _MESSAGE_BYTES)).get(_INFO, b"").ljust(_TRAFFIC.size, b"\0")
+    sent_ms, heard_ms, sent_bytes, received_bytes, unsent_bytes = _TRAFFIC.unpack_from(info)
     return TcpConnection(
         local_port=local_port,
         remote=getattr(remote, "ipv4_mapped", None) or remote,
@@ -73,4 +88,7 @@ def _parse_connection(body: bytes) -> TcpConnection:
         repeats=retransmissions if timer == _RETRANSMISSION else 0,
         family=family,
         id=id_,
+        silent_s=0.0 if unsent_bytes or heard_ms < sent_ms else sent_ms / 1000,
+        sent_bytes=sent_bytes,
+        received_bytes=received_bytes,
     )

@@ -7,12 +7,9 @@ import msgspec
 from aiohttp import web
 
 from sampan.engine.containers.create.create import Creator
-from sampan.engine.containers.run.pause import Pauser
 from sampan.engine.containers.run.remove import Remover
 from sampan.engine.containers.run.rename import Renamer
-from sampan.engine.containers.run.start import ContainerStarter
-from sampan.engine.containers.run.stop import Stopper
-from sampan.engine.containers.run.update import Updater
+from sampan.engine.containers.run.service_verbs import ServiceVerbs
 from sampan.engine.containers.run.wait import Ticket, Waiter
 from sampan.errors import InvalidArgument, Unsupported
 from sampan.lib.structs import Collaborator
@@ -39,13 +36,10 @@ _NO_SETTINGS_BYTES = 7  # of a start's body: `null`, `{}` and a line's end say n
 
 class LifecycleRouter(Collaborator, kw_only=True):
     creator: Creator
-    starter: ContainerStarter
-    stopper: Stopper
-    pauser: Pauser
+    verbs: ServiceVerbs
     remover: Remover
     waiter: Waiter
     renamer: Renamer
-    updater: Updater
 
     def routes(self) -> list[EngineRoute]:
         return [
@@ -84,31 +78,31 @@ class LifecycleRouter(Collaborator, kw_only=True):
                 "starting container with non-empty request body was deprecated since API v1.22 and "
                 "removed in v1.24"
             )
-        await self.starter.start(call.params["id"])
+        await self.verbs.start(call.params["id"])
         return call.empty()
 
     async def stop(self, call: EngineCall) -> web.Response:
-        await self.stopper.stop(
+        await self.verbs.stop(
             call.params["id"], timeout_s=call.integer("t"), signal_name=_read_stop_signal(call)
         )
         return call.empty()
 
     async def restart(self, call: EngineCall) -> web.Response:
-        await self.stopper.restart(
+        await self.verbs.restart(
             call.params["id"], timeout_s=call.integer("t"), signal_name=_read_stop_signal(call)
         )
         return call.empty()
 
     async def kill(self, call: EngineCall) -> web.Response:
-        await self.stopper.kill(call.params["id"], call.text("signal"))
+        await self.verbs.kill(call.params["id"], call.text("signal"))
         return call.empty()
 
     async def pause(self, call: EngineCall) -> web.Response:
-        await self.pauser.pause(call.params["id"])
+        await self.verbs.pause(call.params["id"])
         return call.empty()
 
     async def unpause(self, call: EngineCall) -> web.Response:
-        await self.pauser.unpause(call.params["id"])
+        await self.verbs.unpause(call.params["id"])
         return call.empty()
 
     async def wait(self, call: EngineCall) -> web.StreamResponse:
@@ -130,7 +124,7 @@ class LifecycleRouter(Collaborator, kw_only=True):
         if call.answers < EMPTY_LISTS_SINCE:
             unsaid = (name for name in BLOCK_IO_FIELDS.values() if not getattr(request, name))
             request = msgspec.structs.replace(request, **dict.fromkeys(unsaid))
-        warnings = await self.updater.update(call.params["id"], request)
+        warnings = await self.verbs.update(call.params["id"], request)
         return call.reply(ContainerUpdated(Warnings=list(warnings) or None))
 
     async def remove(self, call: EngineCall) -> web.Response:

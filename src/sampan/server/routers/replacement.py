@@ -18,7 +18,7 @@ from aiohttp import web
 from msgspec import field
 
 from sampan.engine.containers.record import Container
-from sampan.engine.replacement.history import ProjectHistories
+from sampan.engine.replacement.data_rollback import DataRollback
 from sampan.engine.replacement.replacer import ReplaceOptions, Replacer
 from sampan.errors import Conflict
 from sampan.lib.structs import Collaborator
@@ -26,16 +26,16 @@ from sampan.server import streams
 from sampan.server.call import JSON, EngineCall
 from sampan.server.errors import describe_failure
 from sampan.server.old_creation import adapt_request
-from sampan.server.routes import EngineRoute
+from sampan.server.routes import EngineRoute, answer, with_body
 from sampan.wire import codec
-from sampan.wire.replacement import ChangeRequest, ReplaceRequest
+from sampan.wire.replacement import ChangeRequest, DataRollbackRequest, ReplaceRequest
 
 PAUSE_S = 300.0
 
 
 class ReplacementRouter(Collaborator, kw_only=True):
     replacer: Replacer
-    histories: ProjectHistories
+    rollback: DataRollback
     _paused: dict[str, asyncio.Future[str]] = field(default_factory=dict)
 
     def routes(self) -> list[EngineRoute]:
@@ -44,15 +44,40 @@ class ReplacementRouter(Collaborator, kw_only=True):
             EngineRoute("POST", "/sampan/containers/{id}/proceed", self.proceed),
             EngineRoute("GET", "/sampan/projects/{name}/history", self.list_changes),
             EngineRoute("POST", "/sampan/projects/{name}/history", self.note_change),
+            answer(
+                "POST /sampan/projects/{name}/data",
+                with_body(DataRollbackRequest, self.return_data),
+            ),
+            answer("GET /sampan/containers/{id}/unsaved", self.list_unsaved),
+            answer(
+                "POST /sampan/containers/{id}/ready",
+                lambda call: self.replacer.check_first(call.subject),
+                204,
+            ),
         ]
 
     async def list_changes(self, call: EngineCall) -> web.Response:
-        return call.reply(self.histories.list_changes(call.params["name"]))
+        histories = self.replacer.histories
+        return call.reply(
+            await histories.describe_changes(call.subject, failed=call.flag("failed"))
+        )
 
     async def note_change(self, call: EngineCall) -> web.Response:
         asked = await call.body(ChangeRequest)
-        await self.histories.note_change(call.params["name"], asked.Command, asked.Containers or ())
+        histories, containers = self.replacer.histories, asked.Containers or ()
+        if asked.Error:
+            await histories.note_error(call.subject, asked.Error)
+        await histories.note_change(call.subject, asked.Command, containers, asked.Snapshot or ())
         return call.empty()
+
+    async def return_data(self, call: EngineCall, asked: DataRollbackRequest) -> object:
+        return await self.rollback.roll_back(call.subject, asked)
+
+    async def list_unsaved(self, call: EngineCall) -> dict[str, str]:
+        """Answer why a stop-first update would take no snapshot, by volume or bind mount."""
+        container = self.replacer.registry.get(call.subject)
+        places = await self.rollback.data.plan(container, call.text("snapshot") or "auto")
+        return {place.name: why for place, why in places.items() if why}
 
     async def replace(self, call: EngineCall) -> web.StreamResponse:
         asked = await call.body(ReplaceRequest)
@@ -60,10 +85,10 @@ class ReplacementRouter(Collaborator, kw_only=True):
 
     async def proceed(self, call: EngineCall) -> web.Response:
         """End the pause of a container; with the parameter `error`, as a failure."""
-        answer = self._paused.pop(call.params["id"], None)
-        if answer is None:
+        reply = self._paused.pop(call.params["id"], None)
+        if reply is None:
             raise Conflict(f"no replacement waits at container {call.params['id']}")
-        answer.set_result(call.text("error"))
+        reply.set_result(call.text("error"))
         return call.empty()
 
     async def _report_stages(self, call: EngineCall, asked: ReplaceRequest) -> AsyncIterator[bytes]:
@@ -79,7 +104,12 @@ class ReplacementRouter(Collaborator, kw_only=True):
 
         async def run() -> None:
             options = ReplaceOptions(
-                asked.Platform or None, asked.ImageId, asked.RenewVolumes, asked.StopTimeout, listen
+                asked.Platform or None,
+                asked.ImageId,
+                asked.RenewVolumes,
+                asked.StopTimeout,
+                listen,
+                asked.Files,
             )
             try:
                 request = adapt_request(asked.Config, call.answers)
@@ -99,10 +129,10 @@ class ReplacementRouter(Collaborator, kw_only=True):
 
     async def _pause(self, identifier: str, left: asyncio.Future[str]) -> str:
         """Wait for the client to proceed; return the failure, or "" for none."""
-        answer = self._paused[identifier] = asyncio.get_running_loop().create_future()
+        reply = self._paused[identifier] = asyncio.get_running_loop().create_future()
         try:
             done, _ = await asyncio.wait(
-                [answer, left], timeout=PAUSE_S, return_when=asyncio.FIRST_COMPLETED
+                [reply, left], timeout=PAUSE_S, return_when=asyncio.FIRST_COMPLETED
             )
         finally:
             self._paused.pop(identifier, None)

@@ -72,6 +72,9 @@ def make_copy_routes(copier: VolumeCopier) -> list[EngineRoute]:
         work = partial(copier.snapshot, *names, pause=call.flag("pause"))
         return await streams.send_progress(call, report(work))
 
+    async def list_snapshots(call: EngineCall) -> object:
+        return await copier.list_snapshots(call.subject, automatic=call.flag("all"))
+
     async def remove_snapshot(call: EngineCall) -> None:
         await copier.remove_snapshot(call.subject, call.text("snapshot"))
 
@@ -90,7 +93,7 @@ def make_copy_routes(copier: VolumeCopier) -> list[EngineRoute]:
 
     one, volumes = "/volumes/{name}", copier.volumes
     return [
-        answer(f"POST {one}/snapshots/list", lambda call: copier.list_snapshots(call.subject)),
+        answer(f"POST {one}/snapshots/list", list_snapshots),
         EngineRoute("POST", f"{one}/snapshots/create", snapshot),
         answer(f"POST {one}/snapshots/remove", remove_snapshot, 204),
         EngineRoute("POST", f"{one}/rollback", rollback),

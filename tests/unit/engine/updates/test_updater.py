@@ -4,7 +4,7 @@ from unittest.mock import AsyncMock, MagicMock
 
 import pytest
 
-from sampan.engine.replacement.replacer import ReplaceFailed
+from sampan.engine.replacement.undo import ReplaceFailed
 from sampan.engine.updates.updater import ImageUpdater
 from sampan.errors import Conflict
 from sampan.store.trees.members import NoSpace

@@ -76,7 +76,7 @@ def engine():
 
 @pytest.fixture
 def routes(engine):
-    names = ("creator", "starter", "stopper", "pauser", "remover", "waiter", "renamer", "updater")
+    names = ("creator", "verbs", "remover", "waiter", "renamer")
     return LifecycleRouter(**dict.fromkeys(names, engine)).routes()
 
 

@@ -80,6 +80,8 @@ def _converge_detached(
             timeout_s = flags.number("wait-timeout")
             members = apply.containers.members()
             wait_running(context.api, project, display, members, timeout_s)
+        elif choices.plan.start:
+            apply.check_new(rolling=choices.plan.rolling)
     for warning in apply.warnings:
         if not any(one.endswith(warning) for one in project.warnings):
             context.warn(warning)

@@ -48,7 +48,7 @@ def run_snapshot(context: Context, flags: Flags, words: list[str]) -> int:
     elif flags.on("list"):
         rows = [
             [one["Name"], format_age(parse_seconds(one["CreatedAt"])), human_size(one["Size"])]
-            for one in context.client.post(f"{path}/list")
+            for one in context.client.post(f"{path}/list", [("all", "1")])
         ]
         context.out(align([["SNAPSHOT", "CREATED", "SIZE"], *rows]))
     else:

@@ -76,6 +76,16 @@ class Freezes:
         finally:
             await finish(asyncio.ensure_future(self._release(hold)))
 
+    @asynccontextmanager
+    async def hold_intact(
+        self, registry: ContainerRegistry, select: Callable[[Container], bool]
+    ) -> AsyncIterator[None]:
+        """As `hold`, but raise Conflict after the block if the hold was broken."""
+        async with self.hold(registry, select) as hold:
+            yield
+        if hold.broken:
+            raise Conflict(hold.broken)
+
     def _list_busy(
         self, registry: ContainerRegistry, select: Callable[[Container], bool]
     ) -> list[str]:

@@ -11,6 +11,8 @@ it is tried again after the next failed probe. A label of the image says nothing
 import asyncio
 import logging
 import time
+from collections.abc import Iterator
+from contextlib import contextmanager
 from functools import partial
 from typing import Protocol
 
@@ -19,7 +21,7 @@ from msgspec import field
 from sampan.engine.causes import HEALTH_CHECK, caused_by
 from sampan.engine.containers import record
 from sampan.engine.containers.io.execs import Execs
-from sampan.engine.containers.record import HEALTH_UNHEALTHY, RETIRED, Container, HealthResult
+from sampan.engine.containers.record import HEALTH_UNHEALTHY, Container, HealthResult
 from sampan.engine.containers.registry import NoSuchContainer
 from sampan.engine.containers.run import health_rules as rules
 from sampan.engine.containers.verb import ContainerVerb
@@ -49,6 +51,17 @@ class HealthChecks(ContainerVerb, kw_only=True):
     failed_probes: int = 0
     _loops: dict[ContainerId, asyncio.Task[None]] = field(default_factory=dict)
     _reacting: set[ContainerId] = field(default_factory=set)
+    _awaited: set[ContainerId] = field(default_factory=set)
+
+    @contextmanager
+    def awaiting(self, container: Container) -> Iterator[None]:
+        """Probe a starting container every second during the block, and count no failures."""
+        self._awaited.add(container.id)
+        self.watch(container)
+        try:
+            yield
+        finally:
+            self._awaited.discard(container.id)
 
     def watch(self, container: Container) -> None:
         """Begin to probe this run, if the container has a probe."""
@@ -76,7 +89,7 @@ class HealthChecks(ContainerVerb, kw_only=True):
             pause_ns = rules.pause_before_next_ns(
                 container.state.health, probe, age_ns=time.monotonic_ns() - began_ns
             )
-            if container.succession and container.succession.role != RETIRED:  # an update waits
+            if is_awaited := container_id in self._awaited:
                 pause_ns = min(pause_ns, gotime.NANOS)
             await asyncio.sleep(pause_ns / gotime.NANOS)
             container = self.registry.find(container_id)
@@ -88,7 +101,7 @@ class HealthChecks(ContainerVerb, kw_only=True):
                 result = await self._probe(container, probe)
                 was_frozen = freezes.count != count or freezes.is_held(container)
                 if not (was_frozen and result.exit_code):
-                    await self._record(container, result, probe, age_ns)
+                    await self._record(container, result, probe, -1 if is_awaited else age_ns)
 
     async def _probe(self, container: Container, probe: rules.Probe) -> HealthResult:
         """Run the health check once in the container; a timeout or error gives code -1."""

@@ -80,6 +80,8 @@ class ContainerStarter(ContainerVerb, kw_only=True):
             async with self.registry.lock(identifier):
                 container = self.registry.get(identifier)
                 _check_startable(container)
+                if self.registry.find_stand_in(identifier):  # both would write to its volumes
+                    raise NotModified(f"container {identifier} is being updated")
                 await self._await_owners(container)
                 await self._launch(record.mark_start_requested(container), by_user=True)
 
@@ -115,6 +117,8 @@ class ContainerStarter(ContainerVerb, kw_only=True):
                 container = self.registry.find(identifier)
                 if container is None or not container.state.restarting or container.state.pid:
                     return None
+                if container.succession or self.registry.find_stand_in(identifier):
+                    return None  # its update decides what runs next
                 try:
                     await self._launch(container, by_user=False)
                 except SampanError as error:

@@ -64,7 +64,7 @@ class Stopper(ContainerVerb, kw_only=True):
         container = await self.wait_settled(text)
         if not container.state.running:
             raise CannotKill(text, f"container {container.id} is not running")
-        if number in {signal.SIGKILL, signal.SIGTERM, choose_stop_signal(container)}:
+        if is_ending(container, number):
             await self.registry.update(container.id, record.mark_stop_requested)
         if number == signal.SIGKILL:
             await self.end_by_force(container.id)
@@ -210,6 +210,11 @@ class Stopper(ContainerVerb, kw_only=True):
 
     def _publish(self, identifier: ContainerId, action: str, **extra: str) -> None:
         self.publish(self.registry.find(identifier), action, **extra)
+
+
+def is_ending(container: Container, number: int) -> bool:
+    """Return whether a user who sends this signal wants the container to stay stopped."""
+    return number in {signal.SIGKILL, signal.SIGTERM, choose_stop_signal(container)}
 
 
 def choose_stop_signal(container: Container) -> int:

@@ -8,9 +8,10 @@ from collections.abc import Callable, Iterable, Sequence
 from operator import gt, lt
 
 from msgspec import field
+from msgspec.structs import replace
 
 from sampan.engine.containers.create import ports
-from sampan.engine.containers.record import HEALTH_NONE, Container
+from sampan.engine.containers.record import AFTER, HEALTH_NONE, Container
 from sampan.engine.containers.verb import ContainerVerb
 from sampan.engine.containers.views.parts import format_status
 from sampan.engine.containers.views.rows import ContainerRow, summarise_row
@@ -75,11 +76,9 @@ class Lister(ContainerVerb, kw_only=True):
         tests = [await self._compile(key, filters) for key in filters.values]
         stopped = everything or limit > 0 or "status" in filters or "exited" in filters
         found: list[Container] = []
-        for container in reversed(self.registry.list()):
+        for container in reversed(_show_updates(self.registry.list())):
             if limit > 0 and len(found) == limit:
                 break
-            if container.succession is not None:  # proxies must not find it
-                continue
             if (stopped or container.state.running) and all(test(container) for test in tests):
                 found.append(container)
         sizes = (
@@ -211,3 +210,17 @@ def _matches(patterns: Iterable[str], text: str) -> bool:
         except re.error:
             continue
     return False
+
+
+def _show_updates(containers: Sequence[Container]) -> Sequence[Container]:
+    """Leave out the hidden halves of updates, which proxies must not find.
+
+    A container that has made room for its successor is restarting, or paused if that is.
+    """
+    shown = {one.id: one for one in containers if not one.succession}
+    for new in containers:
+        old = shown.get(new.succession.other) if new.succession else None
+        if old and new.succession and new.succession.role == AFTER and not old.state.pid:
+            state = new.state if new.state.paused else replace(old.state, restarting=True)
+            shown[old.id] = replace(old, state=state)
+    return list(shown.values())

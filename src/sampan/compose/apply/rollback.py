@@ -1,0 +1,137 @@
+"""Take services back to their containers, and their data, from before their last change."""
+
+import re
+from collections.abc import Sequence
+
+from sampan.compose.api import EngineApi, Json
+from sampan.compose.apply.progress import Progress
+from sampan.compose.apply.rolling import plan_pauses, record_change, replace_container
+from sampan.compose.model.labels import NUMBER, SERVICE
+from sampan.compose.model.model import Project
+from sampan.compose.plan.observe import ObservedContainer, list_containers
+from sampan.errors import NotFound
+
+
+def group_by_service(change: Json) -> dict[str, Json]:
+    """Return one replaced container for each service of a change."""
+    return {one["Config"]["Labels"][SERVICE]: one for one in change["Replaced"]}
+
+
+class Rollback:
+    """One rollback of the `names`, by default of the last change. Creation raises NotFound.
+
+    `versions` has the former container of each service that is replaced. After a failed update the
+    old one still runs, and `with_data` returns only the data.
+    """
+
+    def __init__(self, api: EngineApi, name: str, names: list[str], *, with_data: bool) -> None:
+        self._api, self._name = api, name
+        changes, present = api.list_changes(name), list_containers(api, name)
+        changes = [one for one in changes if _list_services(one, with_data=with_data)]
+        self._done = _list_replaced_before_kill(changes, present) if with_data else set()
+        self._has_data = with_data and not self._done
+        self._changes = _choose(changes[:-1] if self._done else changes, names, with_data=with_data)
+        self.versions = {
+            service: former
+            for service, change in self._changes.items()
+            if (former := group_by_service(change).get(service))
+        }
+        self._chosen = [one for each in self._changes for one in present if one.service == each]
+        self.replaced = [one for one in self._chosen if one.service in self.versions]
+        if missing := sorted(self._changes.keys() - {one.service for one in self._chosen}):
+            raise NotFound(f"nothing to roll back: service {missing[0]} has no container")
+        for service, former in self.versions.items():
+            if not all(map(api.find_image, former["Images"])):
+                raise NotFound(f"the former image of service {service} has been removed")
+
+    def return_data(self, *, dry_run: bool) -> dict[str, str]:
+        """Return the data to their snapshots, and name these; "" for data that stay as they are."""
+        numbers = {one.id: self._changes[one.service]["Number"] for one in self._chosen}
+        body = {
+            "Changes": numbers,
+            "Replaced": [one.id for one in self.replaced],
+            "DryRun": dry_run,
+        }
+        return self._api.return_data(self._name, body) if self._has_data else {}
+
+    def replace(self, project: Project | None, progress: Progress) -> None:
+        """Replace the containers; hooks come from the present `project`."""
+        api, starts = self._api, []
+        going = [one.id for one in self.replaced if one.name not in self._done]
+        with record_change(api, self._name, "rollback", going):
+            for one in self.replaced:
+                service = project and project.all_services().get(one.service)
+                pauses = plan_pauses(api, project, service) if project and service else {}
+                new = one.id
+                if one.id in going:
+                    host = api.inspect_container(one.id)["HostConfig"]
+                    request = _make_request(self.versions[one.service], one, host)
+                    if request["Files"]:
+                        pauses = {stage: pauses[stage] for stage in pauses.keys() - {"created"}}
+                    new = replace_container(api, progress, one.name, request, pauses)
+                if self._has_data or not one.alive:  # it may be the version that didn't stay up
+                    starts.append((new, pauses.get("started")))
+            for new, on_started in starts:  # last, so that a killed rollback can be told by them
+                api.start_container(new)
+                if on_started:
+                    on_started(new)
+        for new, _ in starts:
+            api.await_ready(new)
+
+
+def _list_services(change: Json, *, with_data: bool) -> list[str]:
+    """Return the services for which there is something to undo in a change."""
+    failed = (one["Service"] for one in change.get("Failed") or () if one["LeftTraces"])
+    return [*group_by_service(change), *(failed if with_data else ())]
+
+
+def _choose(changes: list[Json], names: list[str], *, with_data: bool) -> dict[str, Json]:
+    """Return the last change of each named service; by default of those of the last change."""
+    if not changes:
+        raise NotFound("nothing to roll back: the project's history is empty")
+    last = {name: one for one in changes for name in _list_services(one, with_data=with_data)}
+    if unknown := [name for name in names if name not in last]:
+        raise NotFound(f"nothing to roll back: no change of service {unknown[0]} is in the history")
+    return {name: last[name] for name in names or _list_services(changes[-1], with_data=with_data)}
+
+
+def _make_request(former: Json, container: ObservedContainer, present: Json) -> Json:
+    """Fit a former container's request to the replica that it replaces, with the `present` host
+    settings: number, name, anonymous volumes and the containers that it shares with stay.
+    """
+    config = former["Config"]
+    host = dict(config["HostConfig"])
+    for key in ("NetworkMode", "IpcMode", "PidMode"):
+        if host[key].startswith("container:") and present[key].startswith("container:"):
+            host[key] = present[key]
+    if host.get("VolumesFrom") and present.get("VolumesFrom"):
+        host["VolumesFrom"] = present["VolumesFrom"]
+    host["Mounts"] = [
+        {**one, "Source": ""} if re.fullmatch("[0-9a-f]{64}", one.get("Source", "")) else one
+        for one in host.get("Mounts") or ()
+    ]
+    endpoints = {}
+    for network, endpoint in (config["NetworkingConfig"]["EndpointsConfig"] or {}).items():
+        aliases = endpoint.get("Aliases") or ()
+        aliases = [container.name if one == former["Name"] else one for one in aliases]
+        endpoints[network] = {**endpoint, "Aliases": aliases}
+    changes = {
+        "Labels": {**config["Labels"], NUMBER: str(container.number)},
+        "HostConfig": host,
+        "NetworkingConfig": {"EndpointsConfig": endpoints},
+    }
+    return {
+        "Config": {**config, **changes},
+        "ImageId": former["Images"][0],
+        "Files": former.get("Files") or [],
+    }
+
+
+def _list_replaced_before_kill(
+    changes: list[Json], present: Sequence[ObservedContainer]
+) -> set[str]:
+    """Return the containers that the last change replaced, if it is an unfinished rollback."""
+    if len(changes) < 2 or changes[-1]["Command"] != "rollback":
+        return set()
+    names = {one["Name"] for one in changes[-1]["Replaced"]}
+    return names if any(one.name in names and one.state == "created" for one in present) else set()

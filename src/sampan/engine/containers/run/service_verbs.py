@@ -1,0 +1,150 @@
+"""The verbs of clients, which during an update act on the service and not on one of its halves.
+
+A container that is being replaced (engine/replacement) has a hidden counterpart. The id or name of
+either stands for both. Outside of updates each verb is the plain one.
+
+    stop, kill        end both, and call the update off
+    pause, signals    go to the halves that run; the update waits during a pause
+    update, connect   change both
+    start             has nothing to do
+    restart           waits for the update's end
+"""
+
+import signal
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+
+from msgspec.structs import replace
+
+from sampan.engine.containers.record import RETIRED, UNSTARTED, Container
+from sampan.engine.containers.run.connect import Connections, ContainerNotConnected
+from sampan.engine.containers.run.pause import Pauser
+from sampan.engine.containers.run.run_resources import together
+from sampan.engine.containers.run.stop import CannotKill, Stopper, is_ending
+from sampan.engine.containers.run.update import Updater
+from sampan.engine.containers.verb import ContainerVerb
+from sampan.errors import Denied, NotFound, NotModified
+from sampan.runtime.signals import parse_signal
+from sampan.wire.container_views import UpdateRequest
+from sampan.wire.containers import EndpointSettings
+
+Halves = list[Container]  # the listed container, then its hidden counterparts
+
+
+class ServiceVerbs(ContainerVerb, kw_only=True):
+    stopper: Stopper
+    pauser: Pauser
+    updater: Updater
+    connections: Connections
+
+    async def start(self, text: str) -> None:
+        halves = await self._settle(text, lambda halves: not any(map(_is_leaving, halves)))
+        await self.stopper.starter.start(halves[0].id)
+
+    async def restart(self, text: str, timeout_s: int | None, signal_name: str | None) -> None:
+        halves = await self._settle(text, lambda halves: len(_drop_retired(halves)) == 1)
+        await self.stopper.restart(halves[0].id, timeout_s, signal_name)
+
+    async def stop(self, text: str, timeout_s: int | None, signal_name: str | None) -> None:
+        async def stop_half(half: Container) -> None:
+            with suppress(NotModified, NotFound):
+                await self.stopper.stop(half.id, timeout_s, signal_name)
+
+        if len(halves := self._list_halves(text)) == 1:
+            await self.stopper.stop(text, timeout_s, signal_name)
+            return
+        await self._call_off(halves)
+        await together(*map(stop_half, halves))
+        await self.live.starts.until(lambda: not all(one.id in self.registry for one in halves))
+
+    async def kill(self, text: str, signal_name: str) -> None:
+        if len(halves := self._list_halves(text)) == 1:
+            await self.stopper.kill(text, signal_name)
+        elif (number := parse_signal(signal_name or "KILL")) == signal.SIGKILL:
+            await self.stop(text, 0, "KILL")
+        else:
+            if is_ending(halves[0], number):
+                await self._call_off(halves)
+            else:
+                halves = await self._list_serving(text)
+            for half in halves:
+                with suppress(CannotKill, NotFound):
+                    await self.stopper.kill(half.id, signal_name)
+
+    async def pause(self, text: str) -> None:
+        for half in await self._list_serving(text):
+            await self.pauser.pause(half.id)
+
+    async def unpause(self, text: str) -> None:
+        paused: list[str] = [one.id for one in self._list_halves(text) if one.state.paused]
+        for identifier in paused or [text]:
+            await self.pauser.unpause(identifier)
+
+    async def update(self, text: str, request: UpdateRequest) -> Sequence[str]:
+        listed, *hidden = _drop_retired(self._list_halves(text))
+        for half in hidden:
+            with suppress(NotFound):
+                await self.updater.update(half.id, request)
+        return await self.updater.update(listed.id, request)
+
+    async def connect(self, network: str, text: str, settings: EndpointSettings | None) -> None:
+        listed, *hidden = _drop_retired(await self._settle(text, _runs_alone))
+        await self.connections.connect(network, listed.id, settings)
+        for half in hidden:
+            with suppress(NotFound, Denied):  # the new version may be in that network anyway
+                await self.connections.connect(network, half.id, settings)
+
+    async def disconnect(self, network: str, text: str, *, force: bool) -> None:
+        halves = await self._settle(text, _runs_alone) if self.registry.find(text) else []
+        await self.connections.disconnect(network, halves[0].id if halves else text, force=force)
+        for half in _drop_retired(halves[1:]):
+            with suppress(NotFound, ContainerNotConnected):
+                await self.connections.disconnect(network, half.id)
+
+    def _list_halves(self, text: str) -> Halves:
+        """Raises NoSuchContainer."""
+        named = self.registry.get(text)
+        listed = (named.succession and self.registry.find(named.succession.other)) or named
+        return [listed, *self.registry.list_counterparts(listed.id)]
+
+    async def _settle(self, text: str, is_settled: Callable[[Halves], bool]) -> Halves:
+        """Wait until the halves meet a condition; the name may pass to the new one meanwhile."""
+        if len(halves := self._list_halves(text)) == 1:
+            return halves
+        name = halves[0].name
+        await self.live.starts.until(lambda: is_settled(self._list_halves(name)))
+        return self._list_halves(name)
+
+    async def _list_serving(self, text: str) -> Halves:
+        """Return the halves that run and aren't being stopped, once there is one."""
+        halves = await self._settle(text, lambda now: len(now) == 1 or any(map(_serves, now)))
+        return list(filter(_serves, halves)) or halves
+
+    async def _call_off(self, halves: Halves) -> None:
+        """Commit that the service is to stay stopped, whatever becomes of the daemon."""
+        for half in halves[1:]:
+            with suppress(NotFound):
+                await self.registry.update(half.id, _mark_called_off)
+
+
+def _mark_called_off(half: Container) -> Container:
+    return replace(half, succession=half.succession and replace(half.succession, called_off=True))
+
+
+def _drop_retired(halves: Halves) -> Halves:
+    return [one for one in halves if not one.succession or one.succession.role != RETIRED]
+
+
+def _is_leaving(half: Container) -> bool:
+    """Return whether this hidden container's update will leave the service stopped."""
+    part = half.succession
+    return part is not None and (part.called_off or part.role == UNSTARTED)
+
+
+def _serves(half: Container) -> bool:
+    return bool(half.state.pid) and not half.state.manually_stopped
+
+
+def _runs_alone(halves: Halves) -> bool:
+    """Return whether no two halves could get the same alias or address at once."""
+    return not any(one.succession and one.succession.is_beside for one in halves)

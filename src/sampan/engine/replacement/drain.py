@@ -1,0 +1,89 @@
+"""Decide when a replaced container is no longer needed, by its TCP connections.
+
+New connections go to its successor, but a proxy keeps its old ones and goes on asking there. Only
+the server can close those between two requests, and servers do that on their stop signal. So that
+signal comes as soon as no connection has unfinished work. A session of another protocol looks the
+same in the kernel's counters, and keeps its time unless HTTP requests are seen to arrive.
+
+A proxy in the host's network that reads labels needs some seconds to learn the new address; in
+containers the former address leads to the successor (network/permanent.py).
+"""
+
+import re
+import socket
+import time
+from contextlib import AbstractContextManager, suppress
+from math import inf
+from pathlib import Path
+
+from sampan.linux.namespaces import enter_netns_at
+from sampan.linux.net.tcpdiag import TcpConnection, list_established
+
+IDLE_S = 3.0  # of silence after an answer, or without a new connection
+FOLLOW_S = 5.0  # for a proxy that reads labels; Traefik alone holds changes back for 2 s
+
+_ALL_PACKETS, _SYN = 3, b"\x02"  # ETH_P_ALL; TCP's flags
+_SOL_PACKET, _IGNORE_OUTGOING = 263, 23
+_PACKETS_A_LOOK = 2000
+_REQUEST = re.compile(rb"(GET|HEAD|POST|PUT|PATCH|DELETE|OPTIONS) /")
+
+
+class ConnectionWatch(AbstractContextManager["ConnectionWatch"]):
+    """The connections to the `ports` of one sandbox. Creation and `look` block, and raise OSError.
+
+    With `has_followers`, somebody reads the engine's events and may be a proxy.
+    """
+
+    def __init__(self, sandbox: Path, ports: frozenset[int], *, has_followers: bool) -> None:
+        self._sandbox, self._ports = sandbox, ports
+        self._expected_until = time.monotonic() + FOLLOW_S * bool(has_followers and ports)
+        self._asked: dict[int, float] = {}  # when a client's port last sent an HTTP request
+        self._first: dict[bytes, TcpConnection] = {}
+        self.open: list[TcpConnection] = []
+        with enter_netns_at(sandbox):
+            self._tap = socket.socket(
+                socket.AF_PACKET, socket.SOCK_DGRAM, socket.htons(_ALL_PACKETS)
+            )
+        self._tap.setsockopt(_SOL_PACKET, _IGNORE_OUTGOING, 1)
+
+    def __exit__(self, *_: object) -> None:
+        self._tap.close()
+
+    def look(self) -> None:
+        with suppress(BlockingIOError):
+            for _ in range(_PACKETS_A_LOOK):
+                packet, (interface, *_) = self._tap.recvfrom(128, socket.MSG_DONTWAIT)
+                if interface != "lo":
+                    self._read_packet(packet)
+        with enter_netns_at(self._sandbox):
+            found = list_established()
+        self.open = [
+            one for one in found if one.local_port in self._ports and not one.remote.is_loopback
+        ]
+        self._first = {one.id: self._first.get(one.id, one) for one in self.open}
+
+    def _read_packet(self, packet: bytes) -> None:
+        """Note a new connection or the beginning of an HTTP request; keep nothing of either."""
+        protocol, start = (9, (packet[0] & 15) * 4) if packet[0] >> 4 == 4 else (6, 40)
+        tcp = packet[start:]
+        if len(tcp) < 20 or packet[protocol] != socket.IPPROTO_TCP:
+            return
+        if tcp[13:14] == _SYN and int.from_bytes(tcp[2:4]) in self._ports:
+            self._expected_until = max(self._expected_until, time.monotonic() + IDLE_S)
+        elif _REQUEST.match(tcp, (tcp[12] >> 4) * 4):
+            self._asked[int.from_bytes(tcp[:2])] = time.monotonic()
+
+    def list_busy(self) -> list[TcpConnection]:
+        """Return the connections that are neither idle nor just used for one more HTTP request."""
+        lately = time.monotonic() - IDLE_S
+        return [
+            one
+            for one in self.open
+            if not one.silent_s > IDLE_S and self._asked.get(one.remote_port, -inf) < lately
+        ]
+
+    def may_signal(self) -> bool:
+        """Return whether the container can get its stop signal now."""
+        return time.monotonic() > self._expected_until and all(
+            self._asked and one.has_talked_since(self._first[one.id]) for one in self.list_busy()
+        )
