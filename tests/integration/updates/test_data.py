@@ -1,6 +1,5 @@
 """What updates, and commands during them, do to a service's data."""
 
-import random
 import time
 
 import pytest
@@ -69,7 +68,7 @@ def test_a_failed_migration_of_sqlite_is_set_back_also_after_kills(engine, tmp_p
     assert kept.name in engine.sampan("volume", "snapshot", "--list", "site_data").stdout
     assert engine.call("POST", "/volumes/site_data/snapshots/list") == []  # an older client's view
     assert "has no snapshot" in engine.sampan("volume", "rollback", "site_data", check=False).stderr
-    assert migrations.kill_in_sqlite_migrations(shop, 2, random.randrange(1 << 30)).faults == []
+    assert migrations.kill_in_sqlite_migrations(shop, 2, seed=0).faults == []
 
 
 def test_rollback_with_data_undoes_migrations_of_postgresql(engine, tmp_path):

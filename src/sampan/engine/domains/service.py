@@ -18,7 +18,7 @@ from sampan.engine.domains.certificates import CertificateReader, CertificateSta
 from sampan.engine.domains.proxy import DomainProxy
 from sampan.engine.domains.settings import DomainSettings
 from sampan.engine.domains.targets import WEB_PORTS, group_by_name, list_domains
-from sampan.engine.replacement.readiness import count_sockets
+from sampan.engine.replacement.readiness import list_listening
 from sampan.errors import SampanError, SystemFailed
 from sampan.lib.log import fields
 from sampan.network.model import HOST
@@ -178,6 +178,6 @@ def _explain_silence(running: Sequence[Container], name: str) -> str:
         port = list_domains(container)[name]
         if container.host.NetworkMode == HOST:  # it may listen on loopback
             continue
-        if port not in count_sockets(container.state.pid).listening:
+        if port not in list_listening(container.state.pid):
             return f"{container.name} doesn't listen on port {port}, or only on its own loopback"
     return "" if running else "no container with this name runs"

@@ -1,0 +1,27 @@
+from types import SimpleNamespace
+
+import pytest
+
+from sampan.engine.replacement.policy import choose_timeout_s, read_policy
+from sampan.wire.containers import ContainerConfig, HealthConfig
+
+S = 1_000_000_000
+
+
+@pytest.mark.parametrize(
+    ("timeout", "check", "expected_s"),
+    [
+        (None, None, 60),
+        (None, {}, 90),
+        (None, {"StartPeriod": 600 * S, "Interval": 10 * S, "Retries": 5}, 650),
+        (None, {"Test": ["NONE"], "StartPeriod": 600 * S}, 60),
+        ("5s", {}, 5),
+        ("5s", {"StartPeriod": 20 * S, "Interval": 2 * S}, 26),
+        ("1h", {"StartPeriod": 20 * S}, 3600),
+    ],
+)
+def test_a_container_gets_at_least_its_health_checks_time(timeout, check, expected_s):
+    policy = read_policy({"org.sampan.update.timeout": timeout} if timeout else {})
+    health = None if check is None else HealthConfig(**{"Test": ["CMD", "true"]} | check)
+    container = SimpleNamespace(config=ContainerConfig(Healthcheck=health))
+    assert choose_timeout_s(policy, container) == expected_s
