@@ -46,7 +46,7 @@ def test_a_way_back_that_broke_off_is_repeated_and_keeps_the_first_content(place
             raise OSError
         copy(source, target, progress)
 
-    with monkeypatch.context() as patched, pytest.raises(OSError):  # noqa: PT011, PT012
+    with monkeypatch.context() as patched, pytest.raises(OSError):
         patched.setattr(places, "_copy", fail_back)
         place.set_back(NAME, KEPT)
     assert place.set_back(NAME, KEPT)
