@@ -33,13 +33,13 @@ from sampan.engine.containers.run.restart_policy import Restarts
 from sampan.engine.containers.run.restore import Restorer
 from sampan.engine.containers.run.rootfs import RootFilesystems
 from sampan.engine.containers.run.run_resources import RunResources
-from sampan.engine.containers.run.service_verbs import ServiceVerbs
 from sampan.engine.containers.run.shm import SharedMemory
 from sampan.engine.containers.run.start import ContainerStarter
 from sampan.engine.containers.run.stop import Stopper
 from sampan.engine.containers.run.update import Updater
 from sampan.engine.containers.run.volume_mounts import VolumeMounts
 from sampan.engine.containers.run.wait import Waiter
+from sampan.engine.containers.service_verbs import ServiceVerbs
 from sampan.engine.containers.spec.bundle import BundleWriter
 from sampan.engine.containers.spec.etc_files import EtcFiles
 from sampan.engine.containers.spec.seccomp_choice import SeccompChoice

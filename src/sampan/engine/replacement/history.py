@@ -44,7 +44,7 @@ class ProjectHistories(ContainerVerb, kw_only=True):
     _writing: asyncio.Lock = field(default_factory=asyncio.Lock)
 
     async def load(self) -> None:
-        """Idempotent."""
+        """Read the histories, unless that is done already."""
         if self._observe in self.events.observers:
             return
         for project, body in await self.workers.run(self.documents.all):
@@ -77,7 +77,7 @@ class ProjectHistories(ContainerVerb, kw_only=True):
         return _keep_last([one for one in found if one.Replaced or (failed and one.Failed)])
 
     async def describe_changes(self, project: str, *, failed: bool) -> list[ProjectChange]:
-        """As `list_changes`, with each container's differences from the one that replaced it."""
+        """List the changes, with each container's differences from the one that replaced it."""
         present = (one for one in self.registry.list() if name_history(one) == project)
         later = {one.name: await self._describe(one) for one in present}
         found: list[ProjectChange] = []

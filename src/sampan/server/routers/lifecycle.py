@@ -9,8 +9,8 @@ from aiohttp import web
 from sampan.engine.containers.create.create import Creator
 from sampan.engine.containers.run.remove import Remover
 from sampan.engine.containers.run.rename import Renamer
-from sampan.engine.containers.run.service_verbs import ServiceVerbs
 from sampan.engine.containers.run.wait import Ticket, Waiter
+from sampan.engine.containers.service_verbs import ServiceVerbs
 from sampan.errors import InvalidArgument, Unsupported
 from sampan.lib.structs import Collaborator
 from sampan.runtime.spec.devices import BLOCK_IO_FIELDS

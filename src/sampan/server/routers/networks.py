@@ -5,7 +5,7 @@ from typing import Protocol
 
 from msgspec.structs import replace
 
-from sampan.engine.containers.run.service_verbs import ServiceVerbs
+from sampan.engine.containers.service_verbs import ServiceVerbs
 from sampan.server.call import EngineCall
 from sampan.server.routes import EngineRoute, answer, with_body
 from sampan.wire.filters import Filters

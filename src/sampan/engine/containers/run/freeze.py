@@ -80,7 +80,7 @@ class Freezes:
     async def hold_intact(
         self, registry: ContainerRegistry, select: Callable[[Container], bool]
     ) -> AsyncIterator[None]:
-        """As `hold`, but raise Conflict after the block if the hold was broken."""
+        """Hold the containers, and raise Conflict after the block if the hold was broken."""
         async with self.hold(registry, select) as hold:
             yield
         if hold.broken:

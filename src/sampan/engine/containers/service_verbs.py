@@ -102,7 +102,6 @@ class ServiceVerbs(ContainerVerb, kw_only=True):
                 await self.connections.disconnect(network, half.id)
 
     def _list_halves(self, text: str) -> Halves:
-        """Raises NoSuchContainer."""
         named = self.registry.get(text)
         listed = (named.succession and self.registry.find(named.succession.other)) or named
         return [listed, *self.registry.list_counterparts(listed.id)]
