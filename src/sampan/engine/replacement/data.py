@@ -1,4 +1,4 @@
-"""Which data an update may change, their snapshots, and the way back after a failure.
+"""Find the data that an update may change, save them, and set them back after a failure.
 
 Before a stop-first update, the places that only this service may write get a snapshot, and a
 failure returns to it. Places that other containers may write, such as a dependency's volume, get
