@@ -40,8 +40,23 @@ class SocketRefused(Unavailable):
     def __init__(self, address: str, reason: str) -> None:
         super().__init__(
             f"permission denied while trying to connect to the {TITLE} daemon socket at "
-            f"{address}: {reason}"
+            f"{address}: {reason}",
+            hint=_advise_on_group(address.removeprefix("unix://")),
         )
+
+
+def _advise_on_group(path: str) -> str:
+    """Return the way to get at a socket, with its group if that gives access."""
+    import grp
+    import os
+
+    try:
+        found = os.stat(path)
+        group = grp.getgrgid(found.st_gid).gr_name if found.st_gid and found.st_mode & 0o20 else ""
+    except (OSError, KeyError):
+        group = ""
+    join = f", or join the group {group} (`sudo usermod -aG {group} $USER`) and log in again"
+    return f"use sudo{join if group else ''}"
 
 
 class ConnectFailed(Unavailable):

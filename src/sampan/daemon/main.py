@@ -77,6 +77,9 @@ def entry(arguments: list[str] | None = None) -> int:
     if config.rootless == (os.geteuid() == 0):
         sys.stderr.write(f"{NEEDS_ACCOUNT if config.rootless else NEEDS_ROOT}\n")
         return EXIT_FAILURE
+    if sys.maxsize < 2**32:  # images and seccomp would follow the kernel, which may have 64 bits
+        sys.stderr.write("sampan daemon runs on 64-bit systems only: x86-64 or arm64\n")
+        return EXIT_FAILURE
     if config.detach and (status := detach(config.data_root)) is not None:
         return status
     _configure_log(config)

@@ -43,6 +43,7 @@ from sampan.linux.heap import give_back_memory
 from sampan.logs import drivers as log_drivers
 from sampan.runtime import subids
 from sampan.runtime.runtimes import read_version
+from sampan.runtime.spec.supported_limits import list_lacks
 from sampan.server.app import ApiServer
 from sampan.server.restricted.routes import make_socket_routes
 from sampan.server.routers.events import EventArchive, EventsRouter
@@ -246,6 +247,7 @@ class Daemon:
             warnings=(
                 *filter(None, [runtimes.note, self._driver.warning]),
                 *self._parts.network.warnings,
+                *list_lacks(self._parts.facts.unsupported),
                 *tls.list_warnings(config),
                 *(subids.list_warnings(userns.ids) if userns else ()),
             ),

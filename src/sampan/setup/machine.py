@@ -4,6 +4,7 @@ import os
 import platform
 import shutil
 import sqlite3
+import sys
 from collections.abc import Mapping
 from pathlib import Path
 
@@ -22,6 +23,7 @@ def check_machine() -> list[Finding]:
     """Check the kernel's version, Python, privileges, AppArmor and network settings."""
     return [
         _check_kernel_version(platform.release()),
+        check_processor(platform.machine(), sys.maxsize),
         Finding(
             name="python",
             status=FindingStatus.OK,  # or this line wouldn't be reached
@@ -43,6 +45,18 @@ def _check_kernel_version(release: str) -> Finding:
         found=release,
         why="Linux 5.12 or later",
         remedy="" if new else "a newer kernel",
+    )
+
+
+def check_processor(machine: str, largest: int) -> Finding:
+    """Check for 64 bits by Python's `largest` index: a 32-bit system may have a 64-bit kernel."""
+    is_wide = largest > 2**32
+    return Finding(
+        name="processor",
+        status=FindingStatus.OK if is_wide else FindingStatus.MISSING,
+        found=machine if is_wide else f"a 32-bit system on {machine}",
+        why="64-bit systems only: x86-64 or arm64",
+        remedy="" if is_wide else "install your distribution's 64-bit edition",
     )
 
 

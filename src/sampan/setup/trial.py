@@ -27,6 +27,7 @@ from sampan.errors import SampanError
 from sampan.linux import libc, mounts, namespaces
 from sampan.linux.beneath import open_beneath
 from sampan.linux.cgroup_mounts import HierarchyMounts
+from sampan.linux.cgroups import CgroupLayout
 from sampan.linux.net import rtmessages as rt
 from sampan.linux.net import rtneigh
 from sampan.linux.net.netlink import Netlink
@@ -39,6 +40,7 @@ from sampan.network.overlay.rules import render_mesh_table
 from sampan.network.overlay.vip_rules import make_whole_table
 from sampan.network.ports.ruleset import IPV4, IPV6, render_table
 from sampan.runtime import rootless
+from sampan.runtime.spec.supported_limits import find_unsupported
 
 _CLONE_NEWCGROUP, _CLONE_NEWUTS = 0x02000000, 0x04000000  # <linux/sched.h>
 _CLONE_NEWIPC, _CLONE_NEWPID = 0x08000000, 0x20000000
@@ -193,10 +195,10 @@ def try_container(folder: Path, runtime: str) -> None:
 def _render_config(name: str) -> dict[str, object]:
     """Return the OCI config of a trial container that runs `true` in the cgroup `name`."""
     kinds = ("pid", "mount", "ipc", "uts", "network")
-    limited = {
-        "cgroupsPath": f"/{name}",
-        "resources": {"memory": {"limit": 64 << 20}, "pids": {"limit": 100}},
-    }
+    lacking = find_unsupported(CgroupLayout.detect())  # the engine leaves these out, too
+    limits = {"Memory": ("memory", {"limit": 64 << 20}), "PidsLimit": ("pids", {"limit": 100})}
+    resources = dict(limit for field, limit in limits.items() if field not in lacking)
+    limited = {"cgroupsPath": f"/{name}", "resources": resources}
     return {
         "ociVersion": "1.0.0",
         "process": {

@@ -72,7 +72,7 @@ def test_a_disk_that_can_not_carry_layers_is_refused(tmp_path):
     script = 'mount -t overlay overlay -o "$1" "$2" && exec "$3" setup --data-root "$2/data"'
     done = run("unshare", "-m", "sh", "-c", script, "sh", options, tmp_path / "merged", SAMPAN)
     assert done.returncode == 1
-    assert "No engine runs here without: data root." in done.stdout
+    assert "No engine runs here. These checks failed: data root." in done.stdout
     assert re.search(r"\nmissing +data root .*overlay: mount: Invalid argument", done.stdout)
 
 

@@ -18,7 +18,7 @@ def enter_hub(module: str, entry: str, *given: object) -> int:
         found = __import__(module, fromlist=[entry])
     except ModuleNotFoundError as error:
         missing = f"the hub's libraries are not installed ({error.name} is missing)"
-        sys.stderr.write(f"{missing}; in Sampan's source folder: pip install '.[hub]'\n")
+        sys.stderr.write(f"{missing}; install Sampan again, with its extra [hub]\n")
         return 1
     return int(getattr(found, entry)(*given))
 

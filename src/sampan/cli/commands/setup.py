@@ -132,7 +132,7 @@ def _format_verdict(findings: Sequence[Finding]) -> str:
     if can_engine_run(findings):
         return "An engine runs here."
     if missing := [each.name for each in findings if each.status is FindingStatus.MISSING]:
-        return f"No engine runs here without: {', '.join(missing)}."
+        return f"No engine runs here. These checks failed: {', '.join(missing)}."
     unknown = [each.name for each in findings if each.status is FindingStatus.UNKNOWN]
     return f"Whether an engine runs here can't be told: {', '.join(unknown)}."
 

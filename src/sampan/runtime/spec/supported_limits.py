@@ -76,6 +76,23 @@ _WARNINGS: Mapping[str, str] = {
         )
     },
 }
+_FEATURES: Mapping[str, str] = {  # as `docker info` names them
+    "Memory": "memory limit",
+    "MemorySwap": "swap limit",
+    "CpuQuota": "cpu cfs quota",
+    "CpuPeriod": "cpu cfs period",
+    "CpuShares": "cpu shares",
+    "CpusetCpus": "cpuset",
+    "PidsLimit": "pids limit",
+    "BlkioDeviceReadBps": "block I/O limit",
+}
+
+
+def list_lacks(unsupported: Collection[str]) -> list[str]:
+    """Return the warnings with which dockerd's `info` ends where limits have no effect."""
+    return [
+        f"WARNING: No {text} support" for name, text in _FEATURES.items() if name in unsupported
+    ]
 
 
 def discard(wanted: R, unsupported: Collection[str]) -> tuple[R, list[str]]:

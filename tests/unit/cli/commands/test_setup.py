@@ -49,7 +49,7 @@ def test_a_machine_that_has_everything(machine, sampan):
 def test_a_machine_that_lacks_something(machine, sampan):
     machine.append([FINE, RUNTIME, VETH])
     status, out, _ = sampan("setup")
-    assert (status, "No engine runs here without: crun, veth." in out) == (1, True)
+    assert (status, "No engine runs here. These checks failed: crun, veth." in out) == (1, True)
     assert "veth (missing): a kernel with it" in out
     assert "What is missing:\n  apt-get install -y --no-install-recommends crun\n" in out
 

@@ -1,7 +1,7 @@
 import pytest
 
 from sampan.linux.cgroups import CgroupLayout, CgroupVersion
-from sampan.runtime.spec.supported_limits import discard, find_unsupported
+from sampan.runtime.spec.supported_limits import discard, find_unsupported, list_lacks
 from sampan.wire.containers import HostSettings, Resources
 
 ALWAYS_GONE_ON_V2 = {
@@ -58,3 +58,10 @@ def test_version_two_tells_by_its_controllers(tmp_path, scheduler, cost_model, g
         (root / "io.cost.qos").touch()
     found = find_unsupported(CgroupLayout(CgroupVersion.V2, {}, root), tmp_path / "block")
     assert found == ALWAYS_GONE_ON_V2 | {"Memory", "MemorySwap", "MemoryReservation"} | gone
+
+
+def test_info_warns_of_limits_without_effect_as_dockerd_does():
+    assert list_lacks({"Memory", "MemorySwap", "MemorySwappiness"}) == [
+        "WARNING: No memory limit support",
+        "WARNING: No swap limit support",
+    ]
