@@ -28,7 +28,6 @@ if TYPE_CHECKING:
     from sampan.cli.command import Command
     from sampan.client.transport import TlsFiles
 
-VERSION = "0.1.0"
 FLAG_STATUS = 125
 INTERRUPTED = 130
 LOG_LEVELS = ("trace", "debug", "info", "warn", "warning", "error", "fatal", "panic")
@@ -54,7 +53,9 @@ GLOBAL_FLAGS = (
 def get_version() -> str:
     """Return our version; when called as `docker`, a Docker version, which programs compare."""
     if PROGRAM != "docker":
-        return VERSION
+        from sampan.lib import provenance
+
+        return provenance.read_version()
     from sampan.wire.versions import REPORTED_VERSION
 
     return REPORTED_VERSION
@@ -62,7 +63,7 @@ def get_version() -> str:
 
 def _format_version() -> str:
     if PROGRAM != "docker":
-        return f"Sampan version {VERSION}\n"
+        return f"Sampan version {get_version()}\n"
     from sampan.lib import provenance
 
     return f"Docker version {get_version()}, build {provenance.read_commit()}\n"

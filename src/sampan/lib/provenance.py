@@ -1,8 +1,8 @@
-"""The commit and the build time that `version` shows.
+"""The version, the commit and the build time that `version` shows.
 
-From a checkout the commit is what its HEAD names, read from git's own files; an installed package
-has no checkout around it and says "unknown". "Built" is the time at which the package's files were
-installed or checked out.
+A built package has version and commit in its build.txt (packaging/stamp.py). In a checkout the
+commit is what its HEAD names, read from git's own files. "Built" is the time at which the package's
+files were installed or checked out.
 
     .git                 a folder, or in a worktree a file: "gitdir: PATH"
       HEAD               a commit, or "ref: refs/heads/..."
@@ -13,15 +13,26 @@ installed or checked out.
 from pathlib import Path
 
 from sampan.lib.go import gotime
+from sampan.lib.release import RELEASE
 
 UNKNOWN = "unknown"
 SHORT = 7  # as git and Docker show commits
 _PACKAGE = Path(__file__).parents[1]
 
 
-def read_commit(package: Path = _PACKAGE) -> str:
-    """Return the checkout's short commit id, or "unknown" for an installed package."""
+def read_version(package: Path = _PACKAGE) -> str:
+    """Return the version, which tells builds apart: 1.2.0, or 1.2.0.devTIME+gCOMMIT before it."""
     try:
+        return (package / "build.txt").read_text().split()[0]
+    except FileNotFoundError:
+        return f"{RELEASE}.dev0+g{read_commit(package)}"
+
+
+def read_commit(package: Path = _PACKAGE) -> str:
+    """Return the short commit id, or "unknown" for files that were copied out of a checkout."""
+    try:
+        if (package / "build.txt").exists():
+            return (package / "build.txt").read_text().split()[1][:SHORT]
         return (_read_head(package.parents[1] / ".git") or UNKNOWN)[:SHORT]
     except OSError:
         return UNKNOWN

@@ -8,12 +8,13 @@ import re
 from typing import NamedTuple
 
 from sampan.errors import InvalidArgument
+from sampan.lib.release import RELEASE
 
-ENGINE_VERSION = "0.1.0"  # the package's version; a test compares it with pyproject.toml
 # What clients are told: the Docker release whose API it serves, then our own version, as
 # distributions do it (20.10.24+dfsg1). Programs refuse engines that look older than some Docker.
-REPORTED_VERSION = f"29.10.1+sampan{ENGINE_VERSION}"
-BUILDKIT_VERSION = f"v0.32.2+sampan{ENGINE_VERSION}"  # the BuildKit that it was compared with
+# Ours has hyphens, since cAdvisor drops an engine whose version has N.N.N twice.
+REPORTED_VERSION = f"29.10.1+sampan{RELEASE.replace('.', '-')}"
+BUILDKIT_VERSION = f"v0.32.2+sampan{RELEASE}"  # the BuildKit that it was compared with
 PLATFORM_NAME = "Sampan"
 
 _PREFIX = re.compile(r"/v([0-9.]+)(/.*)?")

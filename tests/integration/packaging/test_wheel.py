@@ -113,12 +113,18 @@ def test_the_installed_program_is_far_from_the_tree(installed):
     where = _run(installed.python, "-c", code).stdout
     assert str(ROOT) not in where
     assert str(installed.program.parents[1]) in where
-    assert installed.run("--version").stdout.startswith("Sampan version ")
     assert "complete -F _sampan" in installed.run("completion", "bash").stdout
 
 
+def test_the_installed_program_knows_its_version_and_commit(installed, engine):
+    version = installed.wheel.name.split("-")[1]
+    assert installed.run("--version").stdout == f"Sampan version {version}\n"
+    commit = _run("git", "-C", ROOT, "rev-parse", "HEAD").stdout[:7]
+    said = engine.sampan("version", "-f", "{{.Client.GitCommit}} {{.Server.GitCommit}}").stdout
+    assert said.split() == [commit, commit]
+
+
 def test_containers_run(engine):
-    assert "Engine" in engine.sampan("version").stdout
     done = engine.sampan("run", "--rm", "busybox", "cat", "/proc/self/status")
     assert re.search(r"^Seccomp:\s+2$", done.stdout, re.MULTILINE)  # the profile was found
     engine.docker("run", "-d", "--name", "stays", "busybox", "sleep", "60")

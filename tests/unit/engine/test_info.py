@@ -6,6 +6,7 @@ from msgspec.structs import replace
 
 from sampan.engine.info import EngineFacts, SystemInfo, Tally, backing_filesystem, read_machine_info
 from sampan.wire import codec
+from sampan.wire.versions import REPORTED_VERSION
 
 FACTS = EngineFacts(
     engine_id="id",
@@ -73,7 +74,7 @@ def test_apparmor_is_named_where_the_kernel_has_it():
 
 def test_programs_that_compare_versions_find_a_docker_of_our_api():
     version = codec.to_plain(system().version())
-    assert (version["Version"], version["ApiVersion"]) == ("29.10.1+sampan0.1.0", "1.57")
+    assert (version["Version"], version["ApiVersion"]) == (REPORTED_VERSION, "1.57")
     assert version["Platform"]["Name"] == "Sampan"
     assert codec.to_plain(system().info())["ServerVersion"] == version["Version"]
     major, minor, _ = version["Version"].split(".", 2)  # as scripts take it apart

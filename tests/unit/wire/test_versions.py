@@ -1,17 +1,16 @@
-"""Versions compare as numbers, and the package agrees with itself about its own."""
+"""Versions compare as numbers."""
 
-import tomllib
-from pathlib import Path
+import re
 
 import pytest
 
 from sampan.wire import versions
-from sampan.wire.versions import ENGINE_VERSION, MAXIMUM, ApiVersion, parse_version, split_path
+from sampan.wire.versions import MAXIMUM, ApiVersion, parse_version, split_path
 
 
-def test_engine_version_is_the_packages():
-    project = Path(__file__).parents[3] / "pyproject.toml"
-    assert tomllib.loads(project.read_text())["project"]["version"] == ENGINE_VERSION
+def test_the_reported_version_has_one_number_of_three_parts_and_our_name():
+    assert re.findall(r"\d+\.\d+\.\d+", versions.REPORTED_VERSION) == ["29.10.1"]
+    assert "+sampan" in versions.REPORTED_VERSION
 
 
 def test_order_is_numeric():

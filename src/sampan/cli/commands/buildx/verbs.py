@@ -8,7 +8,7 @@ from sampan.cli.commands.buildx.instances import Builders
 from sampan.cli.context import Context
 from sampan.cli.each import for_each
 from sampan.cli.flags import Flag, Flags
-from sampan.cli.main import VERSION as OWN
+from sampan.lib.release import RELEASE
 
 BUILDX_VERSION = "v0.29.1"  # the release with these commands and flags; scripts compare it
 DRIVERS = ("docker", "docker-container")
@@ -17,7 +17,7 @@ ONE_NODE = ("append", "leave")
 
 
 def run_buildx_version(context: Context, _flags: Flags, _arguments: list[str]) -> None:
-    context.say(f"github.com/docker/buildx {BUILDX_VERSION} sampan-{OWN}")
+    context.say(f"github.com/docker/buildx {BUILDX_VERSION} sampan-{RELEASE}")
 
 
 def run_buildx_create(context: Context, flags: Flags, arguments: list[str]) -> None:

@@ -5,9 +5,9 @@ import sys
 from sampan.cli.commands.compose.context import ComposeContext
 from sampan.cli.commands.compose.main import Verb
 from sampan.cli.flags import Flag, Flags
-from sampan.cli.main import VERSION as OWN
 from sampan.compose.model.labels import COMPOSE_VERSION
 from sampan.lib.jsontext import encode
+from sampan.lib.release import RELEASE
 
 
 def run_compose_version(context: ComposeContext, flags: Flags, _words: list[str]) -> None:
@@ -18,7 +18,7 @@ def run_compose_version(context: ComposeContext, flags: Flags, _words: list[str]
     else:
         context.say(f"Docker Compose version v{COMPOSE_VERSION}")
         if sys.stdout.isatty():  # scripts read the line above, some of them its last word
-            context.say(f"(Sampan {OWN}, which does what that version does)")
+            context.say(f"(Sampan {RELEASE}, which does what that version does)")
 
 
 VERSION = Verb(
