@@ -119,22 +119,46 @@ boot() { # systemd, without the units and rights with which it would change the 
     exec env container=sampan /lib/systemd/systemd
 }
 
+upgrade_by_apt() { # from the signed repository, which a container serves
+    sampan run -d --name repository -p 8081:80 --stop-signal KILL -v /repository:/www:ro busybox httpd -f -h /www >/dev/null
+    wait_for fetch 8081 /InRelease
+    rm -f /etc/apt/sources.list /etc/apt/sources.list.d/*
+    install -D -m 644 /repository/sampan.asc /etc/apt/keyrings/sampan.asc
+    echo 'deb [signed-by=/etc/apt/keyrings/sampan.asc] http://127.0.0.1:8081 ./' >/etc/apt/sources.list.d/sampan.list
+    apt-get -qq -o Acquire::http::Proxy=false --error-on=any update
+    apt-get -qq -o Acquire::http::Proxy=false -y upgrade >/tmp/apt 2>&1 || { cat /tmp/apt && false; }
+    [[ $(dpkg-query -W -f '${Version}' sampan) = *+next ]]
+    sampan rm -f repository >/dev/null
+}
+
 check_deb() {
     local apt=(apt-get -y -qq --no-install-recommends) engine
     wait_for systemctl is-active multi-user.target
     "${apt[@]}" install /dist/sampan_*.deb >/tmp/apt 2>&1 || { cat /tmp/apt && false; }
     systemctl is-enabled --quiet sampan.service
     test -s /usr/share/bash-completion/completions/sampan
+    zgrep -q 'rolling' /usr/share/man/man1/sampan-compose-up.1.gz
+    if dpkg -L sampan | grep -E '^/usr/(bin|include|share/[^/]*/.*)/[^/]*\.[^/]*$' | grep -v sampan; then false; fi # strays
+    [[ $(sampan version -f '{{.Server.GitCommit}}') =~ ^[0-9a-f]{7}$ ]]
     sampan setup >/tmp/setup || { cat /tmp/setup && false; }
     [[ $(sampan setup --service --yes) != *wrote* ]] # the package's units are the right ones
     check_rootless
     serve_page /home/ann/.local/lib/sampan/*/share/busybox.tar
-    check_hub
+    fails_with "usermod -aG sampan " setpriv --reuid ann --regid ann --clear-groups sampan ps
+    echo 'OPTIONS=--listen 127.0.0.1:443' >/etc/default/sampan-hub
+    systemctl start sampan-hub
+    wait_for fetch 443 /healthz
+    [[ $(fetch 443 /) = *"200 OK"* ]]
 
     engine=$(cat /run/sampan.pid)
-    dpkg -i /dist/sampan_*.deb >/dev/null # takes the steps of an upgrade
+    upgrade_by_apt
     [ "$(cat /run/sampan.pid)" != "$engine" ]
     check_survivor
+
+    dpkg -i /dist/sampan-docker_*.deb >/dev/null
+    [ "$(docker -H unix:///var/run/docker.sock inspect -f '{{.State.Pid}}' web)" = "$web" ]
+    "${apt[@]}" purge sampan-docker >/dev/null
+    test ! -L /run/docker.sock
 
     "${apt[@]}" remove sampan >/dev/null
     test ! -e /usr/lib/sampan -a ! -e /run/sampan.pid -a ! -e "/proc/$web"
@@ -149,6 +173,47 @@ check_deb() {
     wait_for has_page
     sampan rm -f web >/dev/null
     systemctl stop sampan.socket sampan.service
+}
+
+boot_arm() { # the main job with the .deb and then with the file, on a machine of scripts/stock-arm
+    export PATH=/usr/local/bin:/usr/sbin:/usr/bin HOME=/root
+    mount -t proc proc /proc && mount -t sysfs sys /sys && mount -t cgroup2 cgroup /sys/fs/cgroup
+    mount -t devtmpfs dev /dev && mount -t tmpfs run /run && mkdir /dev/pts && mount -t devpts pts /dev/pts
+    ln -s /proc/self/fd /dev/fd
+    ip link set lo up
+    trap 'busybox reboot -f' EXIT
+    mkdir -p /tmp/root/bin /tmp/project
+    cp /usr/bin/busybox /tmp/root/bin && busybox --install /tmp/root/bin && tar -C /tmp/root -cf /tmp/busybox.tar bin
+
+    dpkg -i --force-depends /dist/sampan_*.deb >/tmp/dpkg 2>&1 || { cat /tmp/dpkg && false; }
+    sampan setup >/tmp/setup || { cat /tmp/setup && false; }
+    grep -q 'no controller memory' /tmp/setup
+    sampan daemon --detach >/dev/null
+    [[ $(sampan info 2>&1) = *"WARNING: No memory limit support"* ]]
+    serve_page /tmp/busybox.tar
+    check_survivor
+    check_hub
+    cd /tmp/project
+    echo 'services: {web: {image: busybox, command: sleep 1d, stop_signal: KILL, volumes: ["data:/data"]}}
+volumes: {data: {}}' >compose.yaml
+    sampan compose up -d 2>/dev/null
+    sampan compose exec -T web sh -c 'echo kept >/data/file'
+    sampan backup --to /tmp/backups --schedule off >/dev/null
+    sampan compose down -v 2>/dev/null
+    sampan restore >/dev/null
+    [ "$(sampan compose exec -T web cat /data/file)" = kept ]
+    sampan swarm init --advertise-addr 127.0.0.1 >/dev/null
+    sampan service create -q --name served --no-resolve-image --stop-signal KILL busybox sleep 1d >/dev/null
+    sampan swarm leave --force >/dev/null
+    echo "the .deb works with pages of $(getconf PAGESIZE) bytes"
+
+    stop_engine
+    install -D /dist/sampan /usr/local/bin/sampan
+    hash -r
+    sampan daemon --detach >/dev/null
+    grep -q /usr/local/lib/sampan "/proc/$(cat /run/sampan.pid)/maps"
+    check_survivor
+    echo "all passed on $(uname -m)"
 }
 
 "$1"

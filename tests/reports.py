@@ -4,6 +4,8 @@
 
 python tests/reports.py SECONDS FOLDER      FOLDER has their junit reports: *.xml, and *.first
                                             of those whose failures were tried once more
+
+A second try hides races, so the exit status is 1 if more than three tests needed one.
 """
 
 import sys
@@ -13,6 +15,7 @@ from pathlib import Path
 from xml.etree import ElementTree as ET  # our own pytest wrote them
 
 SHOWN = 25
+SECOND_TRIES = 3
 
 
 def read_cases(paths: Iterable[Path]) -> Iterator[tuple[str, str, float, str]]:
@@ -24,6 +27,15 @@ def read_cases(paths: Iterable[Path]) -> Iterator[tuple[str, str, float, str]]:
             state = "skipped" if "skipped" in marks else state
             file = case.get("classname", "").removeprefix("tests.")
             yield file, case.get("name", ""), float(case.get("time", 0)), state
+
+
+def list_second_tries(folder: Path) -> list[str]:
+    """Return the tests that failed beside the others and passed alone."""
+    first, last = (
+        {f"{file}::{test}" for file, test, _, state in read_cases(paths) if state == "failed"}
+        for paths in (folder.glob("*.first"), folder.glob("*.xml"))
+    )
+    return sorted(first - last)
 
 
 def summarise(folder: Path, seconds: int) -> Iterator[str]:
@@ -38,11 +50,9 @@ def summarise(folder: Path, seconds: int) -> Iterator[str]:
     yield "== slowest tests"
     yield from (f"{took_s:6.1f}s {file}::{test}" for file, test, took_s, _ in tests[:SHOWN])
 
-    failed = {case[:2] for case in last if case[3] == "failed"}
-    shaky = sorted({case[:2] for case in first if case[3] == "failed"} - failed)
-    if shaky:
-        yield "== passed only when they ran once more, alone: look at these"
-        yield from (f"{file}::{test}" for file, test in shaky)
+    if shaky := list_second_tries(folder):
+        yield f"== passed only at their second try; mend them (over {SECOND_TRIES} fail the run)"
+        yield from shaky
     states = {case[:2]: case[3] for case in [*first, *last]}
     count = Counter(states.values())
     broken = f"{count['failed']} failed, " if count["failed"] else ""
@@ -51,3 +61,4 @@ def summarise(folder: Path, seconds: int) -> Iterator[str]:
 
 if __name__ == "__main__":
     sys.stdout.write("\n".join(summarise(Path(sys.argv[2]), int(sys.argv[1]))) + "\n")
+    sys.exit(len(list_second_tries(Path(sys.argv[2]))) > SECOND_TRIES)

@@ -1,3 +1,4 @@
+# shellcheck shell=bash disable=SC1090
 # What the entry points of stand-ins share; bash reads it from /stand-in.sh.
 
 stand_in_for() { # image: the first line of every log

@@ -99,3 +99,8 @@ def test_tests_are_counted_over_all_reports_and_second_tries(tmp_path):
     assert count == "=== 1 failed, 3 passed, 1 skipped in 7s ==="
     assert "unit.1::shaky" in lines
     assert "unit.1::broken" not in lines
+
+    command = [sys.executable, Path(__file__).parents[1] / "reports.py", "7", tmp_path]
+    for names, status in (("ab", 0), ("abc", 1)):
+        write("3.first", **dict.fromkeys(names, "<failure/>"))
+        assert subprocess.run(command, capture_output=True, check=False).returncode == status
