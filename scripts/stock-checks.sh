@@ -1,7 +1,9 @@
+# shellcheck shell=bash
 # The checks of scripts/stock-release. They run inside its virtual machine: bash stock-checks.sh FUNCTION
 set -Eeuo pipefail
 [ "$(hostname)" = stock ] || { echo "these checks replace services and firewalls: run scripts/stock-release" >&2; exit 2; }
 trap 'echo "failed: line $LINENO: $BASH_COMMAND" >&2' ERR
+PATH=${PATH#/opt/sampan/.venv/bin:} # the package's program, not the checkout's
 grace_s=10 # the longest grace period of any container here
 
 fail() { echo "failed: $*" >&2; exit 1; }
@@ -19,7 +21,7 @@ quietly() { "$@" >/dev/null; }
 show() { docker inspect -f "{{$1}}" "${@:2}"; }
 fetch() { curl -fsS -m 20 "$@"; }
 runs() { [ "$(docker ps -q -f status=running "${@:2}" | wc -l)" = "$1" ]; } # COUNT FILTER...
-clear_containers() { docker ps -aq | xargs -r docker rm -f -v >/dev/null; }
+clear_containers() { docker ps -aq | xargs -r sampan rm -f -v >/dev/null; }
 sql() { docker exec db /srv/bin/psql -h 127.0.0.1 -U postgres -qAt -c "$1"; }
 
 import_busybox() {
@@ -37,7 +39,8 @@ run_web() { # NAME PORT OPTION...
     await fetch "127.0.0.1:$2"
 }
 run_database() { # the machine's own PostgreSQL, which stops at once only on SIGINT
-    local programs=(/usr/lib/postgresql/*/bin) data=(/var/lib/postgresql/*/main)
+    local programs data
+    programs=$(echo /usr/lib/postgresql/*/bin) data=$(echo /var/lib/postgresql/*/main)
     printf '%s\n' 'host all all 127.0.0.1/32 trust' >"$data/pg_hba.conf"
     printf '%s\n' "unix_socket_directories = ''" >"$data/postgresql.conf"
     quietly docker run -d --name db --restart always --stop-signal SIGINT --stop-timeout $grace_s \
@@ -46,43 +49,31 @@ run_database() { # the machine's own PostgreSQL, which stops at once only on SIG
         busybox "$programs/postgres" -D /data
     await sql 'create table if not exists rows (name text)'
 }
-use_source() { # FOLDER: replaces the program's files under whatever runs, as pip does
-    ln -sfn "$1" /opt/installed
-    echo /opt/installed | quietly tee .venv/lib/python*/site-packages/*sampan*.pth
-}
+install_deb() { dpkg -i "$@" >/tmp/dpkg 2>&1 || fail "$(cat /tmp/dpkg)"; }
 ensure_service() {
-    [ ! -e /etc/systemd/system/sampan.service ] || return 0
-    sampan setup --service -y
-    import_busybox
-}
-uninstall() { # as docs/install.md says
-    clear_containers
-    systemctl --quiet disable --now sampan.service sampan.socket
-    rm -rf /etc/systemd/system/sampan.service /etc/systemd/system/sampan.socket* && systemctl daemon-reload
-    rm -rf /var/lib/sampan /run/sampan /run/sampan.sock /etc/sampan /run/docker.sock
-    groupdel sampan
+    [ -e /usr/bin/sampan ] || install_deb dist/sampan_*.deb
+    docker image inspect busybox >/dev/null 2>&1 || import_busybox
 }
 
-check_upgrade() { # from the last release: its containers run on, and are stopped by the new engine
+check_upgrade() { # from the last release's .deb: its containers run on, and are stopped by the new engine
     local pid
-    [ ! -e /etc/systemd/system/sampan.service ] || uninstall
-    use_source /opt/sampan/.cache/released/src
+    [ ! -e /usr/bin/sampan ] || check_remove
+    install_deb .cache/released/sampan_*.deb
     ensure_service
     run_web old 8080 --restart always -v kept:/data
     pid=$(show .State.Pid old)
-    use_source /opt/sampan/src
-    systemctl restart sampan
+    install_deb dist/sampan_*.deb
     equal "$(show .State.Pid old) $(fetch 127.0.0.1:8080)" "$pid hello"
     docker exec old sh -c 'echo upgraded >/proc/1/fd/1'
     quietly docker restart old
     await fetch 127.0.0.1:8080
     equal "$(docker logs old)" upgraded
-    check_remove
+    clear_containers
 }
 
 check_install() {
-    sampan setup | grep -v ^ok
     ensure_service
+    sampan setup | grep -v ^ok
     equal "$(systemctl is-enabled sampan.socket sampan.service | xargs)" "enabled enabled"
     equal "$(stat -c '%G %a' /run/sampan.sock)" "sampan 660"
     has "$(docker info -f '{{.CgroupVersion}} {{.SecurityOptions}}')" "2 [name=apparmor"
@@ -171,7 +162,7 @@ prepare_reboot() { # 20 containers: a database, its user, one that needs a late 
         busybox sh -c 'trap "sleep 2; echo got USR1; exit" USR1; sleep 1d & wait'
     mkdir -p /run/late-disk
     quietly docker run -d --name late --restart always --mount type=bind,src=/run/late-disk,dst=/data busybox sleep 1d
-    seq 17 | xargs -P 2 -I N docker run -d --name sleeperN --restart unless-stopped busybox sleep 1d >/dev/null
+    seq 17 | xargs -P 2 -I N sampan run -d --name sleeperN --restart unless-stopped busybox sleep 1d >/dev/null
     runs 20
 }
 find_time() { # PATTERN: prints when the last boot's journal first says it after the reboot was asked for
@@ -245,7 +236,9 @@ check_firewalls() { # with a neighbour in a network namespace; firewalls start a
 
 check_remove() { # nothing of the engine stays in the kernel
     ensure_service
-    uninstall
+    clear_containers
+    quietly dpkg --purge sampan
+    rm -rf /var/lib/sampan /run/sampan /run/sampan.sock /etc/sampan /run/docker.sock # as docs/install.md says
     lacks "$(ip -o link; nft list tables; cat /proc/mounts; find /sys/fs/cgroup -maxdepth 2 -type d)" sampan
     lacks "$(ps -e -o args | grep -v -e stock-checks -e grep)" sampan
 }

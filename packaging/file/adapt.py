@@ -1,5 +1,7 @@
 # ruff: noqa: INP001 - a script
-"""Make the unpacked Python and crun use the libraries in the folder that the argument names.
+"""Make the unpacked Python and crun use the libraries in the folder that the first argument names.
+
+The second argument is the name of the loader there.
 
 The kernel finds a program's loader by an absolute path only, so this can't be done in advance.
 The paths go into a new segment at the program's end, which takes the header of a note (elf(5)).
@@ -13,7 +15,7 @@ from types import SimpleNamespace
 
 PT_LOAD, PT_DYNAMIC, PT_INTERP, PT_NOTE = 1, 2, 3, 4
 DT_NULL, DT_STRTAB, DT_RPATH = 0, 5, 15
-PAGE, READABLE = 4096, 4
+PAGE, READABLE = 65536, 4  # the largest page of arm64
 HEADER, ENTRY = struct.Struct("<IIQQQQQQ"), struct.Struct("<qQ")
 FIELDS = ("kind", "flags", "offset", "address", "physical", "size", "memory", "alignment")
 
@@ -29,7 +31,7 @@ def bind(program: bytearray, libraries: bytes) -> None:
     assert last[PT_NOTE].place > last[PT_LOAD].place  # segments must stay in ascending order
 
     # The loader's path comes first, the libraries' follows.
-    loader = libraries + b"/ld-linux-x86-64.so.2\0"
+    loader = libraries + os.fsencode(f"/{sys.argv[2]}\0")
     paths = loader + libraries + b"\0"
     program += bytes(-len(program) % PAGE)
     address = ((last[PT_LOAD].address + last[PT_LOAD].memory) // PAGE + 1) * PAGE

@@ -20,6 +20,7 @@ check_folders() { # FOLDER: refuse it if another account could replace it
 }
 
 remove_unused() { # old versions, but for the latest and those that a process runs
+    # shellcheck disable=SC2010,SC3013 # the names are checksums; dash and busybox know -ef
     ls -t | grep -x '[0-9a-f]\{16\}' | tail -n +2 | while read -r old; do
         for program in /proc/[0-9]*/exe; do
             [ ! "$program" -ef "$old/python" ] || continue 2
@@ -32,7 +33,7 @@ unpack() (
     set -e
     PATH=/usr/bin:/bin:$PATH
     umask 022
-    [ "$(uname -m)" = x86_64 ] || refuse "this file is for x86-64 processors"
+    [ "$(uname -m)" = @MACHINE@ ] || refuse "this file is for @MACHINE@ processors, not for $(uname -m)"
     self=$(realpath "$0") versions=${sampan_folder%/*}
     mkdir -p "$versions"
     [ -O / ] || check_folders "$versions"
@@ -49,7 +50,7 @@ unpack() (
     sha256sum .new/archive | grep -q ^@SUM@ || refuse "$self is damaged: copy it again"
     tar -xzf .new/archive --no-same-owner -C .new
     rm .new/archive
-    .new/lib/ld-linux-x86-64.so.2 --library-path .new/lib .new/python .new/adapt.py "$sampan_folder"
+    .new/lib/@LOADER@ --library-path .new/lib .new/python .new/adapt.py "$sampan_folder" @LOADER@
     sync -f .new
     mv .new "$sampan_folder"
 )
