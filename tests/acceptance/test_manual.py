@@ -25,7 +25,7 @@ STORIES = {  # pages that continue each other
     "swarm": ["docs/swarm.md", "docs/services.md"],
 }
 _BLOCK = re.compile(r"^```(\w*)\n(.*?)^```$", re.MULTILINE | re.DOTALL)
-_DONE_BY_SETUP = re.compile(r"^(apt-get|git clone|scripts/(setup|package))\b.*\n", re.MULTILINE)
+_DONE_BY_SETUP = re.compile(r"^(apt-get|git clone|scripts/(demo|install|test))\b.*\n", re.MULTILINE)
 
 MACHINE = """
 set -e

@@ -1,0 +1,25 @@
+name: CI
+on:
+  push:
+    branches: [main]
+  pull_request:
+permissions:
+  contents: read
+jobs:
+  test:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 90
+    strategy:
+      fail-fast: false
+      matrix:
+        debian: ["12", "13"]
+    container:
+      image: debian:${{ matrix.debian }}
+      # The tests start engines: they need the kernel's features, and a disk that can carry overlays.
+      options: --privileged --cgroupns host --init --volume /tmp --volume /var/tmp
+    steps:
+      - run: apt-get update && apt-get install -y --no-install-recommends ca-certificates git
+      - uses: actions/checkout@v4
+        with:
+          fetch-depth: 0 # released versions are taken from the history
+      - run: git config --global --add safe.directory "$PWD" && .ci/run
