@@ -1,30 +1,23 @@
-"""Local build caches of a client that lends no directory, as early releases of `sampan` are."""
+"""Local build caches of the released client that lends no directory."""
 
 import subprocess
-import sys
 
 import pytest
 
-# Today's client, but for what those did with `type=local`: they only made the path absolute.
-CLIENT = """
-import os, sys
-from sampan.cli.building import fields, request
-from sampan.cli.main import entry
+from released.versions import find_program
+from sampan.engine.builds.buildkit.build_call import BuildCall
+from sampan.engine.builds.buildkit.session.client_store import make_store_finder
+from sampan.engine.builds.buildkit.session.sessions import ClientSessions
+from sampan.errors import Unsupported
+from sampan.lib.concurrency.workers import Workers
 
-def list_caches(flags, flag, _sources):
-    entries = [fields.parse_cache_entry(text) for text in flags.items(flag)]
-    return [request.CacheEntry(kind, attributes) for kind, attributes in entries]
-
-request._list_caches = list_caches
-sys.exit(entry())
-"""
 DOCKERFILE = "FROM busybox\nRUN head -c 3000000 /dev/urandom > /random\n"
 
 
 @pytest.fixture
 def build(engine, put):
     def run(*options):
-        words = [sys.executable, "-c", CLIENT, "-H", engine.host, "build", "-t", "t-old", *options]
+        words = [find_program("7ede4515"), "-H", engine.host, "build", "-t", "t-old", *options]
         return subprocess.run(
             [*words, put(DOCKERFILE)], capture_output=True, text=True, check=False
         )
@@ -55,6 +48,12 @@ def test_a_place_that_cannot_be_written_is_named(build, engine, tmp_path):
     failed = build(target)
     assert failed.returncode == 1
     assert f"Not a directory: '{tmp_path}/file" in failed.stderr
-    assert "doesn't lend the directory" in build("--cache-to=type=local,dest=relative").stderr
     assert "the build cache was not written" in build(f"{target},ignore-error=true").stderr
     engine.docker("rmi", "t-old")
+
+
+@pytest.mark.parametrize("path", ["/named/by/a/frontend", "relative"])
+async def test_no_other_directory_of_the_engine_s_machine_is_opened(path):
+    call = BuildCall(session="", vertices=None, cache_paths=frozenset({"/cache", "relative"}))
+    with pytest.raises(Unsupported, match="doesn't lend the directory"):
+        await make_store_finder(ClientSessions(), call, Workers())(path)
