@@ -17,6 +17,7 @@ DOCKERFILE = "FROM busybox\nRUN head -c 3000000 /dev/urandom > /random\n"
 @pytest.fixture
 def build(engine, put):
     def run(*options):
+        options += ("--progress=plain",)  # without a terminal it would take the classic protocol
         words = [find_program("7ede4515"), "-H", engine.host, "build", "-t", "t-old", *options]
         return subprocess.run(
             [*words, put(DOCKERFILE)], capture_output=True, text=True, check=False
