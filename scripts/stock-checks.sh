@@ -188,6 +188,75 @@ check_reboot() {
     clear_containers
 }
 
+write_shop() { # COMMAND: a project with a domain, a volume and a restricted socket
+    mkdir -p /srv/shop
+    cat >/srv/shop/compose.yaml <<END
+x-sampan: {update: {timeout: 10m, drain: 2s}}
+services:
+  web:
+    image: busybox
+    command: [sh, -c, "$1; exec httpd -f -h /data"]
+    restart: always
+    stop_signal: KILL
+    volumes: ["pages:/data"]
+    labels: {org.sampan.domain: shop.localhost}
+  watcher:
+    image: busybox
+    command: sleep 1d
+    restart: always
+    stop_signal: KILL
+    volumes: ["/var/run/docker.sock:/var/run/docker.sock"]
+    labels: {org.sampan.socket: discover}
+volumes: {pages: {}}
+END
+}
+shop() { sampan compose -f /srv/shop/compose.yaml "$@"; }
+shows() { [ "$(fetch --cacert /var/lib/sampan/domains/caddy/storage/pki/authorities/local/root.crt https://shop.localhost)" = "$1" ]; }
+ask_socket() { # METHOD PATH: prints the status that the watcher's socket gives
+    curl -s -o /dev/null -w '%{http_code}' -X "$1" --unix-socket "/proc/$(show .State.Pid shop-watcher-1)/root/var/run/docker.sock" "http://engine$2"
+}
+prepare_nights() { # updates, undo, backups, jobs, alerts, a domain and a restricted socket
+    ensure_service
+    mkdir -p /srv/alerts/cgi-bin
+    printf '#!/bin/sh\nhead -c "$CONTENT_LENGTH" >>/srv/alerts/got; echo >>/srv/alerts/got; echo; echo ok\n' |
+        install /dev/stdin /srv/alerts/cgi-bin/hook
+    systemd-run --quiet --unit receiver busybox httpd -f -p 127.0.0.1:8090 -h /srv/alerts
+    quietly sampan alerts add http://127.0.0.1:8090/cgi-bin/hook
+    write_shop 'echo one >/data/index.html' && quietly shop up -d 2>&1
+    await shows one
+    write_shop 'echo half >/data/index.html; exit 3'
+    if quietly shop up -d 2>&1; then fail "a broken update succeeded"; fi
+    await shows one
+    await grep -q 'shop/web' /srv/alerts/got
+    write_shop 'echo two >>/data/log' && quietly shop up -d 2>&1
+    quietly sampan job create --schedule '* * * * *' tick busybox true
+    quietly sampan backup --to /srv/backups
+    docker run --rm -v forgotten:/data busybox sh -c 'echo kept >/data/file'
+    quietly docker volume rm forgotten
+}
+has_run_job() { [ -n "$(docker events --since "@$1" --until 0s -f type=container -f event=die --format '{{.Actor.Attributes.name}}' | grep tick)" ]; }
+check_nights() {
+    local booted
+    booted=$(date -d "$(uptime -s)" +%s)
+    systemd-run --quiet --unit receiver busybox httpd -f -p 127.0.0.1:8090 -h /srv/alerts
+    await shows one
+    await runs 1 -f name=watcher
+    equal "$(ask_socket GET /containers/json) $(ask_socket POST /containers/shop-web-1/stop)" "200 403"
+    has "$(sampan why shop/web)" update
+    await has_run_job "$booted"
+    equal "$(grep -c '"event": *"problem"' /srv/alerts/got)" 1 # the reboot is no problem
+    quietly sampan trash restore forgotten
+    equal "$(docker run --rm -v forgotten:/data busybox cat /data/file)" kept
+    quietly sampan backup test
+    quietly shop down -v 2>&1
+    quietly sampan restore --project shop
+    await shows one
+    quietly sampan job rm -f tick
+    quietly sampan backup --schedule off
+    systemctl stop receiver
+    clear_containers
+}
+
 prepare_power_cut() {
     ensure_service
     run_database
@@ -223,6 +292,14 @@ check_firewalls() { # with a neighbour in a network namespace; firewalls start a
     quietly ufw allow 22/tcp
     quietly ufw --force enable
     check_traffic
+    mkdir -p /etc/sampan && echo '{"publish-mode": "firewall"}' >/etc/sampan/daemon.json
+    systemctl restart sampan
+    await fetch 127.0.0.1:8084
+    ! outside curl -fs -m 3 198.51.100.1:8084 || fail "a published port ignores ufw"
+    quietly ufw allow 8084/tcp
+    check_traffic
+    rm /etc/sampan/daemon.json
+    systemctl restart sampan
     quietly ufw disable
     systemctl start firewalld
     check_traffic
