@@ -77,6 +77,7 @@ unpause | containers.lifecycle:UNPAUSE | running | \
 update | containers.update:UPDATE | container | Update configuration of one or more containers
 updates | updates:UPDATES | - | List the automatic image updates, and why they wait
 updates hook | updates:HOOK | - | Print the address and secret for a hub's webhook
+updates rollback | updates:ROLLBACK | - | Undo a container's last update, and ban that release
 wait | containers.lifecycle:WAIT | container | \
     Block until containers stop, then print their exit codes
 why | recorder.status:WHY | container - | Tell what happened to a container or service, and why

@@ -13,6 +13,7 @@ from sampan.daemon.listeners import open_tcp
 from sampan.engine.containers.create.validate import parse_container_mode
 from sampan.engine.containers.record import Container
 from sampan.engine.events import EngineEvent
+from sampan.engine.updates.kept_tags import KeptTags
 from sampan.errors import InvalidArgument, SampanError
 from sampan.lib.log import fields
 from sampan.registry.client import Registries
@@ -39,11 +40,18 @@ class UpdateWiring:
         self._core, self._containers = core, containers
         self._images, self._registries = images, registries
         self._hooks = core.storage.documents("update-hook")
+        self._kept = KeptTags(
+            **core.shared,
+            documents=core.storage.documents("update-tags"),
+            images=core.storage.images,
+        )
         self._reconnector: Reconnector | None = None
         self._updater: ImageUpdater | None = None
 
     async def start(self) -> None:
         """Watch the containers from now on, and listen for the webhook if there is one."""
+        await self._kept.load()
+        self._containers.lifecycle.creator.choose_image = self._kept.choose_image
         for container in self._core.containers.list():
             self._load_parts(container)
         self._core.events.observers.append(self._observe)
@@ -62,8 +70,9 @@ class UpdateWiring:
             self._reconnector.wake()
 
     def _load_parts(self, container: Container) -> None:
+        self._kept.follow(container)
         if container.request is not None:
-            self._ensure_updater()
+            self._ensure_updater().note_created(container)
         if self._reconnector is None and parse_container_mode(container.host.NetworkMode):
             from sampan.engine.updates.reconnect import Reconnector
 
@@ -72,6 +81,7 @@ class UpdateWiring:
 
     def _ensure_updater(self) -> "ImageUpdater":
         if self._updater is None:
+            from sampan.engine.updates.installer import Installer
             from sampan.engine.updates.releases import Releases
             from sampan.engine.updates.rules import parse_interval_ns
             from sampan.engine.updates.updater import ImageUpdater, UpdateSettings
@@ -88,7 +98,11 @@ class UpdateWiring:
                 images=core.storage.images,
                 puller=self._images.puller,
                 tagger=self._images.tagger,
-                replacer=self._containers.replacer,
+                installer=Installer(
+                    **core.shared,
+                    replacer=self._containers.replacer,
+                    definitions=self._containers.definitions,
+                ),
                 documents=core.storage.documents("update-history"),
             )
             core.background.spawn(self._updater.run(), what="automatic updates")
@@ -110,12 +124,17 @@ class UpdateWiring:
     def make_routes(self) -> list[EngineRoute]:
         return [
             EngineRoute("GET", "/sampan/updates", self._list_updates),
+            EngineRoute("POST", "/sampan/updates/rollback", self._roll_back),
             EngineRoute("POST", "/sampan/updates/hook", self._enable_hook),
             EngineRoute("DELETE", "/sampan/updates/hook", self._disable_hook),
         ]
 
     async def _list_updates(self, call: EngineCall) -> web.Response:
         return call.reply(await self._updater.list_statuses() if self._updater else [])
+
+    async def _roll_back(self, call: EngineCall) -> web.Response:
+        heir = await self._ensure_updater().installer.roll_back(call.text("container"))
+        return call.reply({"Id": heir.id, "Image": heir.image_name})
 
     async def _enable_hook(self, call: EngineCall) -> web.Response:
         host, _, port = (address := call.text("listen")).rpartition(":")

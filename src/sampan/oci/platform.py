@@ -49,6 +49,10 @@ _COMPONENT = re.compile(r"[a-z0-9_.-]+")
 _ARM_VARIANTS = ("v8", "v7", "v6", "v5")
 
 
+class PlatformMissing(NotFound):
+    """An index has no image for a platform."""
+
+
 class _HasManifests(Protocol):
     @property
     def manifests(self) -> Sequence[Descriptor]: ...
@@ -125,7 +129,7 @@ def select(index: _HasManifests, platform: Platform) -> Descriptor:
     for offered, entry in entries:  # in the index of a build cache they are layers
         if offered is None and entry.mediaType in MANIFESTS | INDEXES:
             return entry
-    raise NotFound(f"no matching manifest for {platform} in the manifest list entries")
+    raise PlatformMissing(f"no matching manifest for {platform} in the manifest list entries")
 
 
 def serves(offered: Platform, wanted: Platform) -> bool:

@@ -11,9 +11,9 @@ from sampan.client.errors import EngineError
 from sampan.client.exchange import quote
 from sampan.linux.idmap import IdMap
 from sampan.runtime.subids import find_ids_of_root
-from sampan.takeover.bodies import Json
+from sampan.takeover.bodies import Json, name_container
 
-_SWARM_TASK = "com.docker.swarm.task.id"
+_TASK_NAME = "com.docker.swarm.task.name"  # an image that was made from a task has it too
 PREDEFINED = frozenset({"bridge", "host", "none", "docker_gwbridge", "ingress"})
 _DRIVERS = frozenset({"bridge", "macvlan", "ipvlan"})
 
@@ -155,7 +155,7 @@ def explain_unmovable_volume(volume: Json) -> str:
 
 def explain_unmovable_container(container: Json) -> str:
     """Return why the container can't move; "" if it can."""
-    if _SWARM_TASK in (container["Config"].get("Labels") or {}):
+    if (container["Config"].get("Labels") or {}).get(_TASK_NAME) == name_container(container):
         return "it is a task of a swarm"
     if container["HostConfig"].get("AutoRemove"):
         return "started with --rm: it ends with its engine"

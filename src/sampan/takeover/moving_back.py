@@ -13,7 +13,7 @@ from sampan.client.api import Client
 from sampan.errors import Conflict, Unavailable
 from sampan.store.trees.tree_copy import TreeCopy, translate_owners
 from sampan.takeover import layers, processes
-from sampan.takeover.bodies import name_container, order_to_start
+from sampan.takeover.bodies import name_container, sort_to_start
 from sampan.takeover.containers import keep_stopped, recall_state, start_again, stop_containers
 from sampan.takeover.docker_socket import (
     await_answer,
@@ -155,7 +155,7 @@ class MovingBack:
             return False
         if data.old is None or not is_other(self._docker, self._ours):
             return False
-        start_again(self._docker, order_to_start(data.source.running), self._report.say)
+        start_again(self._docker, sort_to_start(data.source.running), self._report.say)
         withdraw_settings(data.settings)
         self._journal.forget_copies()
         data.stage = TakeOverStage.PREPARING

@@ -13,20 +13,22 @@ from typing import Protocol
 from sampan.client.api import Client
 from sampan.client.errors import EngineError
 from sampan.client.exchange import quote
+from sampan.engine.definitions import injected
+from sampan.engine.definitions.inspected import (
+    InspectedContainer,
+    define_container,
+    define_network,
+    define_volume,
+)
+from sampan.engine.definitions.model import ContainerDefinition
+from sampan.engine.definitions.order import order_to_create
 from sampan.errors import Conflict
+from sampan.lib.go.gotime import parse_ns
+from sampan.lib.labels import COMPOSE
+from sampan.oci.image_config import ImageRunConfig
 from sampan.store.trees.tree_copy import Progress, TreeCopy, translate_owners
 from sampan.takeover import layers
-from sampan.takeover.bodies import (
-    IdTranslation,
-    Json,
-    name_container,
-    order_by_need,
-    order_to_start,
-    render_container,
-    render_later_endpoints,
-    render_network,
-    render_volume,
-)
+from sampan.takeover.bodies import Json, name_container, outline, render_container, sort_to_start
 from sampan.takeover.containers import remove_container
 from sampan.takeover.images import find_image_id
 from sampan.takeover.inventory import (
@@ -39,6 +41,9 @@ from sampan.takeover.inventory import (
     has_own_folder,
 )
 from sampan.takeover.journal import JournalFile, NoRoom, is_full
+from sampan.wire import codec
+from sampan.wire.networks import NetworkView
+from sampan.wire.volumes import VolumeView
 
 
 class SuccessorNameTaken(Conflict):
@@ -81,7 +86,7 @@ class Maker:
         self._ids = find_shift(info)
         self._translation = translate_owners(old.ids, self._ids)
         self._homes = Path(info["DockerRootDir"]) / "containers"
-        self._names = IdTranslation(made, {each["Id"]: each["Name"] for each in old.networks})
+        self._names = {one["Id"]: name_container(one) for one in (*old.networks, *old.containers)}
         self.failures = 0
 
     def _try(self, what: str, step: Callable[[], None]) -> None:
@@ -115,7 +120,8 @@ class Maker:
         self._journal.save()
         if limit := (volume.get("Options") or {}).get("size"):
             self._report.say(f"volume {name}: without its limit of {limit}")
-        made = self._client.post("/volumes/create", body=render_volume(volume))
+        request = define_volume(codec.convert(volume, VolumeView))
+        made = self._client.post("/volumes/create", body=codec.to_plain(request))
         if has_own_folder(volume):
             progress = self._report.begin(f"volume {name}", self._old.sizes.get(name, 0))
             places = Path(volume["Mountpoint"]), Path(made["Mountpoint"])
@@ -137,18 +143,20 @@ class Maker:
     # --- networks and containers ------------------------------------------------------------------
 
     def make_networks(self) -> None:
-        for network in self._old.networks:
+        for network in sorted(self._old.networks, key=lambda one: not one.get("ConfigOnly")):
             if not explain_unmovable_network(network):
                 self._try(f"network {network['Name']}", partial(self._make_network, network))
 
     def _make_network(self, network: Json) -> None:
         if find_object(self._client, f"/networks/{quote(network['Name'])}") is None:
-            self._client.post("/networks/create", body=render_network(network))
+            request = define_network(codec.convert(network, NetworkView))
+            self._client.post("/networks/create", body=codec.to_plain(request))
             self._journal.data.networks.append(network["Name"])
 
     def make_containers(self) -> None:
-        ordered = order_by_need(sorted(self._old.containers, key=lambda one: str(one["Created"])))
-        for container in ordered:
+        by_id = {one["Id"]: one for one in self._old.containers}
+        by_age = outline(sorted(by_id.values(), key=lambda one: str(one["Created"])))
+        for container in (by_id[one.Id] for one in order_to_create(by_age)):
             if not explain_unmovable_container(container):
                 name = name_container(container)
                 self._try(f"container {name}", partial(self._make_container, container, name))
@@ -159,23 +167,23 @@ class Maker:
                 if not is_leftover_copy(container, present):
                     raise SuccessorNameTaken
                 remove_container(self._client, present["Id"])
-            body = render_container(
-                container,
-                self._name_image(container),
-                self._names,
-                default_runtime=self._old.default_runtime,
+            request, later = render_container(self._define(container), self._name_image(container))
+            created = self._client.post(
+                "/containers/create", [("name", name)], codec.to_plain(request)
             )
-            created = self._client.post("/containers/create", [("name", name)], body)
-            self._connect(created["Id"], container)
+            for network, endpoint in later.items():
+                body = {"Container": created["Id"], "EndpointConfig": codec.to_plain(endpoint)}
+                self._client.post(f"/networks/{quote(network)}/connect", body=body)
             self._made[container["Id"]] = created["Id"]
             self._journal.save()
         self._fill(container, self._made[container["Id"]])
 
-    def _connect(self, identifier: str, container: Json) -> None:
-        """Connect the new container to the old one's networks that its creation left out."""
-        for network, endpoint in render_later_endpoints(container, self._names).items():
-            request = {"Container": identifier, "EndpointConfig": endpoint}
-            self._client.post(f"/networks/{quote(network)}/connect", body=request)
+    def _define(self, container: Json) -> ContainerDefinition:
+        """Return the container's definition, without the settings that its image brings along."""
+        found = codec.convert(container, InspectedContainer)
+        image = self._client.get(f"/images/{self._images.get(found.Image, found.Image)}/json")
+        settings = codec.convert(image.get("Config") or {}, ImageRunConfig)
+        return define_container(found, settings, self._names, self._old.default_runtime)
 
     def _name_image(self, container: Json) -> str:
         """Return the image's name in the container's settings if that still means the same image,
@@ -203,15 +211,32 @@ class Maker:
             layers.copy_upper(container, target, progress, self._translation)
         elif kept.exists():
             layers.apply_changes(kept, target, self._ids)
+        if (
+            target
+            and not self._ids
+            and f"{COMPOSE}service" in (container["Config"].get("Labels") or {})
+        ):
+            self._inject_again(container, target, identifier)
         layers.copy_logs(container, self._homes / identifier)
         filled.append(identifier)
+
+    def _inject_again(self, container: Json, upper: Path, identifier: str) -> None:
+        """Copy in Compose's configs and secrets as Compose does, so that the engine knows them."""
+        times = container["Created"], container["State"]["StartedAt"]
+        created_ns, started_ns = map(parse_ns, times)
+        for file in list(injected.detect_files(upper, created_ns, started_ns)):
+            archive, headers = injected.pack_file(file), {"Content-Type": "application/x-tar"}
+            path = f"/containers/{identifier}/archive"
+            self._client.call(
+                "PUT", path, query=[("path", "/")], headers=headers, body=archive
+            ).read()
 
     # --- running ----------------------------------------------------------------------------------
 
     def start(self, containers: Sequence[Json]) -> None:
         """Start the successors of these containers, except incomplete or already started ones."""
         started = self._journal.data.started
-        for container in order_to_start(containers):
+        for container in sort_to_start(containers):
             identifier = self._made.get(container["Id"])
             whole = identifier in self._journal.data.filled
             if identifier and whole and identifier not in started:

@@ -6,6 +6,7 @@ answers say, and it's switched off by its socket, as dockerd is.
 
 import pytest
 
+from integration.engine.scenes import write_project
 from integration.harness import BUSYBOX, running_engine
 from sampan.client.api import Client
 from sampan.client.transport import EngineAddress
@@ -60,9 +61,13 @@ def fill(old):
     old.sampan("create", "--name", "idle", "--network", "container:db", BUSYBOX, "true")
 
 
-def test_everything_moves_and_goes_back(pair):
+def test_everything_moves_and_goes_back(pair, tmp_path):
     old, new = pair
     fill(old)
+    service = {"image": BUSYBOX, "configs": ["conf"], "network_mode": "none"}
+    old.sampan(
+        *write_project(tmp_path, {"web": service}, configs={"conf": {"content": "x"}}), "create"
+    )
     before = facts(old, "db")
     docker, ours = client_of(old), client_of(new)
     journal = JournalFile.below(new.home / "data")
@@ -90,6 +95,8 @@ def test_everything_moves_and_goes_back(pair):
 
     after = facts(new, "db")
     assert after == before
+    [web] = new.call("GET", "/sampan/definitions?container=p-web-1")["Containers"]
+    assert (web["Request"]["Cmd"], [one["Path"] for one in web["Files"]]) == (None, ["/conf"])
     look = "cat /data/rows /etc/passwd; ls -d /etc/group /new 2>/dev/null"
     assert new.sampan("exec", "db", "sh", "-c", look, check=False).stdout == "1\n2\nchanged\n/new\n"
     assert new.sampan("logs", "db").stdout == "said\n"

@@ -1,17 +1,24 @@
 """What an engine is asked for, so that it has again what another one's inspect shows."""
 
-from sampan.takeover.bodies import (
-    IdTranslation,
-    order_by_need,
-    order_to_start,
-    render_container,
-    render_endpoints,
-    render_later_endpoints,
-    render_network,
-    render_volume,
+from sampan.engine.definitions.inspected import (
+    InspectedContainer,
+    define_container,
+    define_network,
+    define_volume,
 )
+from sampan.engine.definitions.order import order_to_create
+from sampan.oci.image_config import ImageRunConfig
+from sampan.takeover.bodies import outline, render_container, sort_to_start
+from sampan.wire import codec
+from sampan.wire.networks import NetworkView
+from sampan.wire.volumes import VolumeView
 
-NONE = IdTranslation({}, {})
+
+def render(found, names=None, runtime="", **image):
+    """Return the body of the creation, and the networks to connect afterwards."""
+    inspected = codec.convert(found, InspectedContainer)
+    definition = define_container(inspected, ImageRunConfig(**image), names or {}, runtime)
+    return codec.to_plain(render_container(definition, "nginx"))
 
 
 def inspect(identifier="a" * 64, name="web", *, host=None, networks=None, **more):
@@ -40,13 +47,13 @@ def test_volumes_made_for_the_container_are_named_or_it_would_get_new_ones():
         "Binds": ["named:/named", "/srv:/srv:ro"],
         "Mounts": [{"Type": "volume", "Target": "/mount"}],
     }
-    made = render_container(inspect(host=host, Mounts=mounts), "nginx", NONE)["HostConfig"]
+    made = render(inspect(host=host, Mounts=mounts))[0]["HostConfig"]
     assert made["Binds"] == ["named:/named", "/srv:/srv:ro", "f00:/data", "0ff:/readonly:ro"]
     assert made["Mounts"] == [{"Type": "volume", "Target": "/mount", "Source": "ba5"}]
 
 
-def test_references_to_other_containers_and_networks_get_their_new_ids():
-    names = IdTranslation({"old": "new"}, {"4e7": "apps"})
+def test_references_to_other_containers_and_networks_are_by_name():
+    names = {"old": "new", "4e7": "apps"}
     host = {
         "NetworkMode": "container:old",
         "IpcMode": "container:old",
@@ -55,14 +62,17 @@ def test_references_to_other_containers_and_networks_get_their_new_ids():
         "Links": ["/db:/web/database"],
         "PortBindings": {"80/tcp": []},
     }
-    made = render_container(inspect(host=host), "nginx", names)
+    made, _ = render(inspect(host=host), names)
     assert made["HostConfig"]["NetworkMode"] == made["HostConfig"]["IpcMode"] == "container:new"
     assert made["HostConfig"]["PidMode"] == "host"
     assert made["HostConfig"]["VolumesFrom"] == ["new:ro", "byname"]
     assert made["HostConfig"]["Links"] == ["db:database"]
     assert made["Hostname"] == "", "the name and the ports are those of the other container"
-    assert made["ExposedPorts"] is made["HostConfig"]["PortBindings"] is None
-    assert names.translate_mode("4e7") == "apps"
+    assert made.get("ExposedPorts") is made["HostConfig"]["PortBindings"] is None
+    assert (
+        render(inspect(host={"NetworkMode": "4e7"}), names)[0]["HostConfig"]["NetworkMode"]
+        == "apps"
+    )
 
 
 def test_only_what_was_asked_of_a_network_is_asked_again():
@@ -73,24 +83,25 @@ def test_only_what_was_asked_of_a_network_is_asked_again():
         "more": {"IPAMConfig": None, "Aliases": None, "IPAddress": "10.1.0.2"},
     }
     container = inspect(host={"NetworkMode": "apps"}, networks=networks)
-    asked = render_endpoints(container, NONE)["apps"]
+    made, later = render(container)
+    asked = made["NetworkingConfig"]["EndpointsConfig"]["apps"]
     assert {key: value for key, value in asked.items() if value} == wished
-    made = render_container(container, "nginx", NONE)
     assert list(made["NetworkingConfig"]["EndpointsConfig"]) == ["apps"]
-    assert list(render_later_endpoints(container, NONE)) == ["more"]
-    assert render_later_endpoints(inspect(networks={"bridge": {}}), NONE) == {}
+    assert list(later) == ["more"]
+    assert render(inspect(networks={"bridge": {}}))[1] == {}
 
 
 def test_the_default_runtime_is_the_new_engines_own():
     for old, new in (("runc", ""), ("runsc", "runsc")):
-        made = render_container(inspect(host={"Runtime": old}), "x", NONE, default_runtime="runc")
-        assert made["HostConfig"]["Runtime"] == new
+        made, _ = render(inspect(host={"Runtime": old}), runtime="runc")
+        assert made["HostConfig"].get("Runtime", "") == new
 
 
 def test_a_network_is_asked_for_with_its_addresses():
     pool = {"Subnet": "10.0.0.0/24", "Gateway": "10.0.0.1", "AuxiliaryAddresses": None}
     network = {"Name": "apps", "Id": "x", "Driver": "bridge", "IPAM": {"Config": [pool]}}
-    body = render_network(network | {"Options": {"o": "1"}, "Labels": {"a": "b"}, "Scope": "local"})
+    network |= {"Options": {"o": "1"}, "Labels": {"a": "b"}, "Scope": "local"}
+    body = codec.to_plain(define_network(codec.convert(network, NetworkView)))
     assert body["IPAM"]["Config"] == [{"Subnet": "10.0.0.0/24", "Gateway": "10.0.0.1"}]
     assert (body["Options"], body["Labels"]) == ({"o": "1"}, {"a": "b"})
 
@@ -100,20 +111,36 @@ def test_who_is_needed_comes_first():
     side = inspect("2" * 64, "side", host={"NetworkMode": f"container:{'1' * 64}"})
     db = inspect("3" * 64, "db")
     mutual = inspect("4" * 64, "mutual", host={"VolumesFrom": ["mutual", "absent"]})
-    order = [one["Name"] for one in order_by_need([side, web, mutual, db])]
-    assert order == ["/db", "/web", "/side", "/mutual"]
+    order = [one.Name for one in order_to_create(outline([side, web, mutual, db]))]
+    assert order == ["db", "web", "side", "mutual"]
 
 
 def test_fixed_addresses_are_taken_before_others_are_given_out():
     fixed = {"apps": {"IPAMConfig": {"IPv4Address": "10.0.0.2"}}}
-    first = inspect("1" * 64, "first", started="2026-01-01")
-    second = inspect("2" * 64, "second", started="2026-01-02")
-    last = inspect("3" * 64, "last", started="2026-01-03", networks=fixed)
-    order = [one["Name"] for one in order_to_start([second, last, first])]
+    first = inspect("1" * 64, "first", started="2026-01-01T00:00:00Z")
+    second = inspect("2" * 64, "second", started="2026-01-02T00:00:00Z")
+    last = inspect("3" * 64, "last", started="2026-01-03T00:00:00Z", networks=fixed)
+    order = [one["Name"] for one in sort_to_start([second, last, first])]
     assert order == ["/last", "/first", "/second"]
 
 
 def test_a_volume_comes_without_its_quota():
     options = {"type": "none", "device": "/srv", "o": "bind", "size": "5G"}
-    made = render_volume({"Name": "data", "Driver": "local", "Options": options})
-    assert made["DriverOpts"] == {"type": "none", "device": "/srv", "o": "bind"}
+    made = define_volume(VolumeView(Name="data", Options=options))
+    assert made.DriverOpts == {"type": "none", "device": "/srv", "o": "bind"}
+
+
+def test_settings_and_labels_of_the_image_stay_with_the_image():
+    image = {"Env": ["VERSION=1"], "Cmd": ["run-1"], "Labels": {"org.sampan.update": "digest"}}
+    made, _ = render(inspect(Config={**image, "Env": ["A=1", "VERSION=1"]}), **image)
+    assert (made["Env"], made["Cmd"], made["Labels"]) == (["A=1"], None, {})
+
+
+def test_a_service_starts_after_those_that_it_depends_on():
+    def serve(name, day, needs=""):
+        labels = {"project": "p", "service": name, "depends_on": needs}
+        config = {"Labels": {f"com.docker.compose.{key}": text for key, text in labels.items()}}
+        return inspect(name, name, Config=config, started=f"2026-01-0{day}T00:00:00Z")
+
+    order = sort_to_start([serve("web", 1, "db:service_healthy:false"), serve("db", 2)])
+    assert [one["Id"] for one in order] == ["db", "web"]

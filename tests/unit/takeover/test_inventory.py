@@ -22,10 +22,11 @@ def test_others_keep_the_owners_that_containers_see():
 
 
 def test_what_cannot_move_says_why():
-    config = {"Config": {"Labels": None}, "HostConfig": {"AutoRemove": False}}
+    config = {"Name": "/web.1.x", "Config": {"Labels": None}, "HostConfig": {"AutoRemove": False}}
     assert explain_unmovable_container(config) == ""
     assert "--rm" in explain_unmovable_container({**config, "HostConfig": {"AutoRemove": True}})
-    task = {"Labels": {"com.docker.swarm.task.id": "x"}}
+    task = {"Labels": {"com.docker.swarm.task.name": "web.1.x"}}
+    assert explain_unmovable_container({**config, "Name": "/of-its-image", "Config": task}) == ""
     assert "swarm" in explain_unmovable_container({**config, "Config": task})
     assert explain_unmovable_network({"Name": "x", "Driver": "weave", "Scope": "local"})
     assert explain_unmovable_network({"Name": "x", "Driver": "macvlan", "Scope": "local"}) == ""

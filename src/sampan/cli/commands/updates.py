@@ -1,4 +1,4 @@
-"""`sampan updates` and `sampan updates hook`."""
+"""`sampan updates`, with its verbs `hook` and `rollback`."""
 
 from sampan.cli.command import Command, Exit
 from sampan.cli.context import Context
@@ -30,6 +30,12 @@ def run_hook(context: Context, flags: Flags, _arguments: list[str]) -> None:
     context.out(render_document(hook, "{{json .}}" if text == "json" else text) + "\n")
 
 
+def run_rollback(context: Context, _flags: Flags, names: list[str]) -> None:
+    image = context.client.post("/sampan/updates/rollback", [("container", names[0])])["Image"]
+    context.say(f"{names[0]} runs {image} again; its data are as the update left them")
+
+
+ROLLBACK = Command(run_rollback, "CONTAINER")
 UPDATES = Command(
     run_updates,
     "[OPTIONS]",

@@ -1,6 +1,7 @@
 """The reasons why an existing container isn't the one that the project wants now. Pure."""
 
 from collections.abc import Sequence
+from contextlib import suppress
 
 from sampan.compose.apply.references import hash_resolved_service, resolve_references
 from sampan.compose.apply.translate import name_image
@@ -9,8 +10,25 @@ from sampan.compose.plan.actions import ActionKind, PlanAction, Subject
 from sampan.compose.plan.images import list_mounted_images
 from sampan.compose.plan.observe import ObservedContainer, ObservedProject
 from sampan.compose.plan.ordering import SERVICE_MODE, list_references
+from sampan.errors import InvalidArgument
+from sampan.lib.labels import UPDATE, read_labels
 
 VOLUME = "volume"
+
+
+def explain_kept_image(
+    project: Project, service: ComposeService, container: ObservedContainer
+) -> list[str]:
+    """Return the engine's warning for a service that an automatic update has given another tag."""
+    from sampan.oci.tags import compare_images
+
+    same = [one for one in project.all_services().values() if one.image == service.image]
+    leaders = [service] if UPDATE in read_labels(container.labels) else same
+    rules = [read_labels(one.labels).get(UPDATE, "") for one in leaders]
+    with suppress(InvalidArgument):  # an image's id
+        if text := compare_images(name_image(project, service), container.reference, rules)[1]:
+            return [f"service {service.name} {text}"]
+    return []
 
 
 class ContainerComparison:

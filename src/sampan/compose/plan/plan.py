@@ -20,7 +20,7 @@ from sampan.compose.model.labels import HOOK
 from sampan.compose.model.model import ComposeService, Project
 from sampan.compose.model.updates import is_rolled, is_sharing
 from sampan.compose.plan.actions import ActionKind, PlanAction, ProjectPlan, Subject, collect_ids
-from sampan.compose.plan.differences import ContainerComparison
+from sampan.compose.plan.differences import ContainerComparison, explain_kept_image
 from sampan.compose.plan.observe import ObservedContainer, ObservedProject
 from sampan.compose.plan.ordering import (
     SERVICE_MODE,
@@ -224,6 +224,8 @@ class _Maker:
     ) -> None:
         """Plan to recreate a container if there is a `reason`, or else to keep it."""
         name = name_replica(self._project, service, container.number)
+        if reason and container.image_label not in {"", container.image}:
+            self.warnings += explain_kept_image(self._project, service, container)
         if reason and self._choose_rolling(service, container, name):
             rolled = _act_on(container, ActionKind.REPLACE, reason)
             self._rolled.setdefault(service.name, []).append(rolled)

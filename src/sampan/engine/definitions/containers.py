@@ -183,7 +183,11 @@ async def plan_again(
         hostname = definition.Hostname or hostname
     new = replace(
         new,
-        config=replace(new.config, Image=request.Image, Hostname=hostname),
+        config=replace(
+            new.config,
+            Image=request.Image if definition.ImageId else new.config.Image,
+            Hostname=hostname,
+        ),
         host=replace(new.host, VolumesFrom=request.HostConfig.VolumesFrom),
         mounts=tuple(plan.point for plan in mounts),
     )

@@ -87,7 +87,7 @@ def define_container(
         Mounts=found.Mounts,
         Running=found.State.Running,
         Paused=found.State.Paused,
-        StartedNs=max(0, gotime.parse_ns(found.State.StartedAt)) if found.State.StartedAt else 0,
+        StartedNs=gotime.parse_ns(found.State.StartedAt) if found.State.StartedAt else 0,
     )
 
 

@@ -19,6 +19,7 @@ import msgspec
 from msgspec import field
 from msgspec.structs import replace
 
+from sampan.engine.causes import caused_by
 from sampan.engine.containers.create.validate import parse_container_mode
 from sampan.engine.containers.record import HEALTH_STARTING, Container, NetworkShare
 from sampan.engine.containers.registry import NoSuchContainer
@@ -58,7 +59,8 @@ class Reconnector(ContainerVerb, kw_only=True):
             while identifier in self._due:
                 self._due.discard(identifier)
                 try:
-                    await self._reconcile(self.registry.get(identifier))
+                    with caused_by("the restart of its network's owner"):
+                        await self._reconcile(self.registry.get(identifier))
                 except NoSuchContainer:
                     continue
                 except SampanError as error:

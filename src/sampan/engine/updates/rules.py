@@ -6,18 +6,17 @@ many have followed it.
 """
 
 import re
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 
 from msgspec import Struct
 from msgspec.structs import replace
 
 from sampan.errors import InvalidArgument
+from sampan.lib.concurrency.clock import is_ahead
 from sampan.lib.go.goduration import UNITS_NS, parse_duration_ns
 from sampan.lib.labels import COOLDOWN, UPDATE, UPDATE_WINDOW, WINDOW, tidy_span
 from sampan.oci.digest import Digest
-
-_VERSION = re.compile(r"(v?)(\d+(?:\.\d+)*)([-_].*)?")
-_FIXED_NUMBERS = {"minor": 1, "patch": 2}
+from sampan.oci.tags import compile_rule
 
 
 class UpdateRule(Struct, frozen=True):
@@ -42,7 +41,7 @@ def parse_rule(labels: Mapping[str, str], tag: str, default_window: str) -> Upda
     window = labels.get(UPDATE_WINDOW, default_window)
     is_open(window, 0)
     cooldown_ns = parse_span_ns(COOLDOWN, labels.get(COOLDOWN, "0"))
-    return UpdateRule(_compile_tags(labels[UPDATE], tag), cooldown_ns, window)
+    return UpdateRule(compile_rule(labels[UPDATE], tag), cooldown_ns, window)
 
 
 def parse_span_ns(name: str, text: str) -> int:
@@ -71,40 +70,19 @@ def is_open(window: str, minute: int) -> bool:
     return start <= minute < end if start < end else not end <= minute < start
 
 
-def _compile_tags(rule: str, tag: str) -> re.Pattern[str] | None:
-    if rule == "digest":
-        return None
-    if rule in _FIXED_NUMBERS:
-        version = _VERSION.fullmatch(tag)
-        if version is None:
-            raise InvalidArgument(f"{UPDATE}={rule} needs a tag like 1.2.3, not {tag}")
-        numbers, fixed = version[2].split("."), _FIXED_NUMBERS[rule]
-        parts = [*numbers[:fixed], *[r"\d+"] * (len(numbers) - fixed)]
-        return re.compile(version[1] + r"\.".join(parts) + re.escape(version[3] or ""))
-    if len(rule) > 2 and rule[0] == rule[-1] == "/":
-        try:
-            return re.compile(rule[1:-1])
-        except (re.error, OverflowError) as error:
-            raise InvalidArgument(f"invalid {UPDATE} {rule!r}: {error}") from error
-    raise InvalidArgument(f"invalid {UPDATE} {rule!r}: it is digest, minor, patch or /REGEX/")
-
-
-def list_allowed_tags(pattern: re.Pattern[str], present: str, tags: Iterable[str]) -> list[str]:
-    """Return the matching tags that aren't lower than the present one, the highest last."""
-    lowest = _make_sort_key(present) if pattern.fullmatch(present) else []
-    matching = sorted(filter(pattern.fullmatch, tags), key=_make_sort_key)
-    return [tag for tag in matching if _make_sort_key(tag) >= lowest]
-
-
-def _make_sort_key(tag: str) -> list[tuple[str, int]]:
-    return [(text, int(digits or -1)) for text, digits in re.findall(r"(\D*)(\d*)", tag)]
-
-
 def note_newest(
     sightings: Sequence[Sighting], newest: Sighting, tags: Collection[str]
 ) -> list[Sighting]:
-    """Add the newest release, and drop withdrawn ones: tags not in `tags`, and reverted pushes."""
-    kept = [one for one in sightings if one.tag in tags]
+    """Add the newest release, and drop withdrawn ones: tags not in `tags`, and reverted pushes.
+
+    A cooldown begins anew if a wrong clock has dated its beginning in the future.
+    """
+    now_ns = newest.last_ns
+    kept = [
+        replace(one, first_ns=now_ns, last_ns=now_ns) if is_ahead(one.first_ns, now_ns) else one
+        for one in sightings
+        if one.tag in tags
+    ]
     for place, one in enumerate(kept):
         if (one.tag, one.digest) == (newest.tag, newest.digest):
             return [*kept[:place], replace(one, last_ns=newest.last_ns)]

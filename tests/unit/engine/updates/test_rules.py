@@ -3,6 +3,7 @@ import pytest
 from sampan.engine.updates import rules
 from sampan.engine.updates.rules import Sighting
 from sampan.errors import InvalidArgument
+from sampan.oci.tags import list_allowed_tags
 
 HOUR = 3600 * 10**9
 TAGS = (
@@ -31,7 +32,7 @@ def parse(rule, tag="1.2.3", **more):
     ],
 )
 def test_a_rule_allows_higher_tags_of_the_same_shape(rule, tag, allowed):
-    assert rules.list_allowed_tags(parse(rule, tag).tags, tag, TAGS.split()) == allowed.split()
+    assert list_allowed_tags(parse(rule, tag).tags, tag, TAGS.split()) == allowed.split()
 
 
 @pytest.mark.parametrize(
@@ -93,3 +94,9 @@ def test_withdrawn_releases_are_forgotten():
 def test_an_image_that_the_user_chose_is_not_replaced_by_an_older_one():
     newer = rules.list_newer(sight("a", "b", "d"), set(), HOUR + 1)
     assert [one.digest for one in newer] == ["d"]
+
+
+def test_a_cooldown_begins_anew_after_a_clock_that_was_ahead():
+    seen = [Sighting("latest", "b", 9000 * HOUR, 9000 * HOUR)]
+    seen = rules.note_newest(seen, Sighting("latest", "b", HOUR, HOUR), {"latest"})
+    assert choose(seen, 2) == ("b", "waits: the cooldown ends in 23h")

@@ -41,6 +41,7 @@ class ComposeContext:
         self.environment = cli.environment
         self.say, self.err = cli.say, cli.err
         self._projects: dict[tuple[tuple[str, ...], bool, bool], Project] = {}
+        self._warnings: list[str] = []
 
     @cached_property
     def api(self) -> EngineApi:
@@ -179,8 +180,10 @@ class ComposeContext:
         return self.flags.text("progress") or self.environment.get("COMPOSE_PROGRESS", "auto")
 
     def warn(self, text: str) -> None:
-        """Print a warning in Docker Compose's log format."""
-        self._log("warning", text)
+        """Print a warning in Docker Compose's log format, unless it was printed already."""
+        if not any(one.endswith(text) for one in self._warnings):  # the engine repeats some
+            self._warnings.append(text)
+            self._log("warning", text)
 
     def debug(self, text: str) -> None:
         """Print a log line if `--verbose` is on."""

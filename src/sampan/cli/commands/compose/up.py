@@ -83,8 +83,7 @@ def _converge_detached(
         elif choices.plan.start:
             apply.check_new(rolling=choices.plan.rolling)
     for warning in apply.warnings:
-        if not any(one.endswith(warning) for one in project.warnings):
-            context.warn(warning)
+        context.warn(warning)
     return 0
 
 

@@ -7,7 +7,7 @@ leaves is a home and a snapshot that no record names, and anonymous volumes of a
 there: cleaned at the next start.
 """
 
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from contextlib import AsyncExitStack, ExitStack
 from functools import partial
 from pathlib import Path
@@ -88,6 +88,10 @@ class Creator(ContainerVerb, kw_only=True):
     hostname: str  # the host's own
     warm_up: Callable[[], None]  # clients start what they create, some milliseconds later
     remapping: Remapping = NO_REMAPPING
+    # Returns a request with another image, and warnings: see updates/kept_tags.py.
+    choose_image: Callable[[CreateRequest], Awaitable[tuple[CreateRequest, list[str]]]] | None = (
+        None
+    )
 
     async def create(
         self,
@@ -121,6 +125,7 @@ class Creator(ContainerVerb, kw_only=True):
         identifier = ContainerId(random_id())
         wanted_name = check_name(name) if name else ""
         validate.check_request(request)
+        request, notices = await self.choose_image(request) if self.choose_image else (request, [])
         images = {} if images is None else images
         key = request.Image, platform
         wanted = parse_platform(platform) if platform else None
@@ -136,7 +141,7 @@ class Creator(ContainerVerb, kw_only=True):
         warnings += self._check_host(container.host)
         if container.host.NetworkMode == HOST and container.host.PortBindings:
             warnings.append("Published ports are discarded when using host network mode")
-        warnings += [*foreign, *check_labels(container.given_labels, CONTAINER)]
+        warnings += [*notices, *foreign, *check_labels(container.given_labels, CONTAINER)]
         warnings += list_domain_warnings(container)
         warnings += list_ignored(image.spec.config.Labels, container.own_labels) if image else []
         return PlannedContainer(replace(container, name=wanted_name), plans, warnings)

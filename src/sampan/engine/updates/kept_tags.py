@@ -1,0 +1,88 @@
+"""Keep Compose from taking a service back to the tag in its file, after automatic updates.
+
+The newer version may have migrated the data. An updated container is known by Compose's label,
+which still names the file's image. Its tag is stored by service, so that it outlasts a `down`.
+"""
+
+import asyncio
+
+import msgspec
+from msgspec import field
+from msgspec.structs import replace
+
+from sampan.engine.containers.record import Container
+from sampan.engine.containers.verb import ContainerVerb
+from sampan.errors import Conflict, InvalidArgument
+from sampan.lib.labels import COMPOSE, UPDATE, read_labels
+from sampan.oci.reference import parse_reference
+from sampan.oci.tags import compare_images
+from sampan.store.images import ImageStore
+from sampan.store.metadata import Documents
+from sampan.wire.containers import CreateRequest
+
+
+class _Kept(msgspec.Struct, frozen=True):
+    image: str
+    rule: str  # "" for a migration, which follows the services that have its image
+
+
+class KeptTags(ContainerVerb, kw_only=True):
+    documents: Documents
+    images: ImageStore
+    _kept: dict[str, _Kept] = field(default_factory=dict)  # by project/service
+    _writing: asyncio.Lock = field(default_factory=asyncio.Lock)
+
+    async def load(self) -> None:
+        for key, body in await self.workers.run(self.documents.all):
+            self._kept[key] = msgspec.json.decode(body, type=_Kept)
+
+    def follow(self, container: Container) -> None:
+        """Take note of a service's newest container."""
+        labels = container.given_labels
+        if labels.get(f"{COMPOSE}oneoff") != "False" or container.succession:
+            return
+        key = f"{labels.get(f'{COMPOSE}project')}/{labels.get(f'{COMPOSE}service')}"
+        is_updated = labels.get(f"{COMPOSE}image") not in {None, container.image_id}
+        kept = (
+            _Kept(container.image_name, container.own_labels.get(UPDATE, ""))
+            if is_updated
+            else None
+        )
+        if kept != self._kept.pop(key, None):
+            self.background.spawn(self._store(key), what=f"store the tag of {key}")
+        if kept:
+            self._kept[key] = kept
+
+    async def _store(self, key: str) -> None:
+        async with self._writing:
+            if kept := self._kept.get(key):
+                await self.workers.run(self.documents.put, key, msgspec.json.encode(kept))
+            else:
+                await self.workers.run(self.documents.remove, key)
+
+    async def choose_image(self, request: CreateRequest) -> tuple[CreateRequest, list[str]]:
+        """Return the request with the image that its service keeps, and any warning.
+
+        Raises Conflict if that image was removed.
+        """
+        labels = request.Labels or {}
+        project, service = labels.get(f"{COMPOSE}project"), labels.get(f"{COMPOSE}service")
+        if (kept := self._kept.get(f"{project}/{service}")) is None:
+            return request, []
+        rules = [read_labels(labels).get(UPDATE, "")]
+        if not kept.rule:
+            same = ((key, one) for key, one in self._kept.items() if one.image == kept.image)
+            rules += [one.rule for key, one in same if key.startswith(f"{project}/")]
+        try:
+            is_kept, text = compare_images(request.Image, kept.image, rules)
+        except InvalidArgument:  # an image's id
+            return request, []
+        if is_kept and not await self.workers.run(
+            self.images.find_named, parse_reference(kept.image).with_default_tag()
+        ):
+            raise Conflict(
+                f"service {service} was automatically updated to {kept.image}, which is gone",
+                hint=f"pull it, or name it in the file; without {UPDATE} the file's tag applies",
+            )
+        warnings = [f"service {service} {text}"] if text else []
+        return replace(request, Image=kept.image) if is_kept else request, warnings

@@ -1,0 +1,111 @@
+"""Tags as versions: their order, and those that a rule of automatic updates allows. Pure."""
+
+import re
+from collections.abc import Iterable
+from contextlib import suppress
+
+from sampan.errors import InvalidArgument
+from sampan.lib.labels import UPDATE
+from sampan.oci.reference import parse_reference
+
+_STAGES = ("dev", "alpha", "a", "beta", "b", "pre", "preview", "rc")  # all below their release
+_STAGE = rf"[-_.]?(?i:{'|'.join(_STAGES)})(?:[-_.]?\d+)?(?=[-_]|$)"
+_VERSION = re.compile(rf"(v?)(\d+(?:\.\d+)*)({_STAGE})?([-_].*)?")
+# These count the builds of one version. Other numbers, as in -alpine3.19 or -pg16, name a variant.
+_BUILD = re.compile(r"(?<=-)(ls|r|rev|build)\d+\b")
+_VARYING = re.compile(r"(?P<hash>(?=[a-f]*\d)[0-9a-f]{7,}\b)|\d+")
+_FIXED_NUMBERS = {"minor": 1, "patch": 2}
+
+
+def make_sort_key(tag: str) -> list[tuple[int, int, str]]:
+    """Return a key by which numbers count by value, and a candidate is lower than its release."""
+    words = re.findall(r"\d+|[a-z]+", re.sub(r"^v(?=\d)", "", tag.lower()))
+    key = [
+        (2, int(one), "")
+        if one.isdigit()
+        else (-1, _STAGES.index(one), "")
+        if one in _STAGES
+        else (1, 0, one)
+        for one in words
+    ]
+    return [*key, (0, 0, "")]
+
+
+def compile_rule(rule: str, tag: str) -> re.Pattern[str] | None:
+    """Return the pattern of the tags that may follow; None for `digest`. Raises InvalidArgument."""
+    if rule == "digest":
+        return None
+    if rule in _FIXED_NUMBERS:
+        if (version := _VERSION.fullmatch(tag)) is None:
+            raise InvalidArgument(f"{UPDATE}={rule} needs a tag like 1.2.3, not {tag}")
+        numbers = _write_numbers(version, _FIXED_NUMBERS[rule])
+        if version[3]:  # later candidates of this version, and releases
+            numbers = f"(?:{numbers}|{version[1]}{re.escape(version[2])}{_STAGE})"
+        return re.compile(numbers + _BUILD.sub(r"\1\\d+", _escape(version[4])))
+    if len(rule) > 2 and rule[0] == rule[-1] == "/":
+        try:
+            return re.compile(rule[1:-1])
+        except (re.error, OverflowError) as error:
+            raise InvalidArgument(f"invalid {UPDATE} {rule!r}: {error}") from error
+    raise InvalidArgument(f"invalid {UPDATE} {rule!r}: it is digest, minor, patch or /REGEX/")
+
+
+def _write_numbers(version: re.Match[str], fixed: int) -> str:
+    numbers = version[2].split(".")
+    return version[1] + r"\.".join([*numbers[:fixed], *[r"\d+"] * (len(numbers) - fixed)])
+
+
+def _escape(suffix: str | None) -> str:
+    return (suffix or "").replace(".", r"\.")
+
+
+def list_allowed_tags(pattern: re.Pattern[str], present: str, tags: Iterable[str]) -> list[str]:
+    """Return the matching tags that aren't lower than the present one, the highest last."""
+    lowest = make_sort_key(present)
+    matching = sorted((make_sort_key(tag), tag) for tag in filter(pattern.fullmatch, tags))
+    if not pattern.fullmatch(present):  # then only versions can be compared, and not `latest`
+        is_version = _VERSION.fullmatch
+        return [
+            tag
+            for key, tag in matching
+            if key > lowest or not (is_version(present) and is_version(tag))
+        ]
+    return [tag for key, tag in matching if key > lowest or tag == present]
+
+
+def advise_rule(rule: str, tag: str, offered: list[str]) -> str:
+    """Say why a rule that finds no higher tag never will, and name a rule that would; or ""."""
+    pattern, version = compile_rule(rule, tag), _VERSION.fullmatch(tag)
+    if pattern is None or version is None or rule not in _FIXED_NUMBERS:
+        is_dead = pattern and not any(map(pattern.fullmatch, offered))
+        return f"{rule} matches none of the registry's tags" if is_dead else ""
+    fixed, count = _FIXED_NUMBERS[rule], version[2].count(".") + 1
+    if count <= fixed and not version[3]:
+        better = "minor" if count > 1 else f"/{_write_numbers(version, 0)}{_escape(version[4])}/"
+        return f"{rule} can never match a higher version than {tag}; {better} would"
+    suffix = _VARYING.sub(lambda one: "[0-9a-f]+" if one["hash"] else r"\d+", _escape(version[4]))
+    wider = re.compile(_write_numbers(version, fixed) + suffix)
+    for highest in list_allowed_tags(wider, tag, offered)[-1:]:
+        if not pattern.fullmatch(highest) and not re.match(
+            rf"{version[1]}{re.escape(version[2])}\b", highest
+        ):
+            return f"{rule} can't match {highest}, which ends otherwise; /{wider.pattern}/ would"
+    return ""
+
+
+def compare_images(wanted: str, installed: str, rules: Iterable[str]) -> tuple[bool, str]:
+    """Return whether a service keeps the image of an automatic update, and a warning or "".
+
+    It is kept if a Compose file names a lower tag, from which one of the `rules` leads to it.
+    """
+    old, new = (parse_reference(one).with_default_tag() for one in (wanted, installed))
+    if old.name != new.name or not (old.tag and new.tag):
+        return False, ""
+    is_lower = make_sort_key(old.tag) < make_sort_key(new.tag)
+    for rule in rules:
+        with suppress(InvalidArgument):
+            pattern = compile_rule(rule, old.tag)
+            if pattern and old.tag != new.tag and list_allowed_tags(pattern, old.tag, [new.tag]):
+                return True, f"keeps {installed} from an automatic update; the file says {old.tag}"
+    is_back = is_lower and _VERSION.fullmatch(old.tag)
+    return False, f"goes back to {wanted} from {new.tag}, an automatic update" if is_back else ""

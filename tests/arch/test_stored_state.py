@@ -1,0 +1,52 @@
+"""No kind of stored state is missing from backups by oversight."""
+
+import ast
+import importlib
+import re
+
+from arch.sources import ROOT, SOURCES
+from sampan.engine.definitions.model import EngineDefinitions
+from stored_state import DEFINED, NOT_SAVED, SAVED
+
+_ROOT = re.compile(r"data_root\)?$")
+
+
+def find_state(text, names):
+    """Yield the tables, kinds of documents and names in the data root that a module mentions."""
+    nodes = list(ast.walk(ast.parse(text)))
+    roots = {
+        ast.unparse(node.targets[0])
+        for node in nodes
+        if isinstance(node, ast.Assign) and _ROOT.search(ast.unparse(node.value))
+    }
+
+    def read(node):
+        found = node.value if isinstance(node, ast.Constant) else names.get(ast.unparse(node))
+        return found.partition("/")[0] if isinstance(found, str) else f"({ast.unparse(node)})"
+
+    for node in nodes:
+        match node:
+            case ast.BinOp(left, ast.Div(), name) if _ROOT.search(ast.unparse(left)) or ast.unparse(left) in roots:
+                yield f"file {read(name)}"
+            case ast.Call(ast.Attribute(attr="documents"), [kind]):
+                yield f"document {read(kind)}"
+    yield from (f"table {name}" for name in re.findall(r"CREATE TABLE (?:IF NOT EXISTS )?(\w+)", text))
+
+
+def test_the_search_finds_each_kind():
+    text = 'root = a.data_root\nroot / NAME, b.data_root / "x/y", c.documents("z"), "CREATE TABLE t"'
+    found = set(find_state(text, {"NAME": "n"}))
+    assert found == {"file n", "file x", "document z", "table t"}
+
+
+def test_all_stored_state_is_in_backups_or_has_a_reason():
+    found = set()
+    for source in SOURCES:
+        text = (ROOT / source.name).read_text()
+        is_ours = not source.module.startswith(("sampan.hub", "sampan.compose", "sampan.cli"))
+        if is_ours and re.search(r"data_root|\.documents\(|CREATE TABLE", text):
+            found |= set(find_state(text, vars(importlib.import_module(source.module))))
+    computed = {"file (name)", "file (Path(source).relative_to(DOCKER_DATA))"}  # links for Docker's tools
+    assert found - computed - SAVED - NOT_SAVED.keys() == set(), "see tests/stored_state.py"
+    assert SAVED & NOT_SAVED.keys() == set()
+    assert set(DEFINED.values()) <= set(EngineDefinitions.__struct_fields__)
