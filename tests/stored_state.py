@@ -14,6 +14,8 @@ DEFINED = {
     "file volumes": "Volumes",  # restic saves their content
     "document network": "Networks",
     "document jobs": "Jobs",
+    "document update-history": "Updates",
+    "document update-hook": "Updates",
 }
 _IMAGES = "the containers' images are saved as archives, or pulled again"
 _BUILDS = "the next build makes it again"

@@ -26,15 +26,21 @@ def find_state(text, names):
 
     for node in nodes:
         match node:
-            case ast.BinOp(left, ast.Div(), name) if _ROOT.search(ast.unparse(left)) or ast.unparse(left) in roots:
+            case ast.BinOp(left, ast.Div(), name) if (
+                _ROOT.search(ast.unparse(left)) or ast.unparse(left) in roots
+            ):
                 yield f"file {read(name)}"
             case ast.Call(ast.Attribute(attr="documents"), [kind]):
                 yield f"document {read(kind)}"
-    yield from (f"table {name}" for name in re.findall(r"CREATE TABLE (?:IF NOT EXISTS )?(\w+)", text))
+    yield from (
+        f"table {name}" for name in re.findall(r"CREATE TABLE (?:IF NOT EXISTS )?(\w+)", text)
+    )
 
 
 def test_the_search_finds_each_kind():
-    text = 'root = a.data_root\nroot / NAME, b.data_root / "x/y", c.documents("z"), "CREATE TABLE t"'
+    text = (
+        'root = a.data_root\nroot / NAME, b.data_root / "x/y", c.documents("z"), "CREATE TABLE t"'
+    )
     found = set(find_state(text, {"NAME": "n"}))
     assert found == {"file n", "file x", "document z", "table t"}
 
@@ -46,7 +52,11 @@ def test_all_stored_state_is_in_backups_or_has_a_reason():
         is_ours = not source.module.startswith(("sampan.hub", "sampan.compose", "sampan.cli"))
         if is_ours and re.search(r"data_root|\.documents\(|CREATE TABLE", text):
             found |= set(find_state(text, vars(importlib.import_module(source.module))))
-    computed = {"file (name)", "file (Path(source).relative_to(DOCKER_DATA))"}  # links for Docker's tools
+    computed = {
+        "file (name)",
+        "document (kind)",
+        "file (Path(source).relative_to(DOCKER_DATA))",
+    }
     assert found - computed - SAVED - NOT_SAVED.keys() == set(), "see tests/stored_state.py"
     assert SAVED & NOT_SAVED.keys() == set()
     assert set(DEFINED.values()) <= set(EngineDefinitions.__struct_fields__)

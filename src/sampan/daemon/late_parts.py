@@ -109,6 +109,7 @@ async def make_late_parts(
         jobs=stored_jobs,
         create_job=create_job,
         logins=core.config.config_file.with_name("config.json"),
+        updates=updates,
     )
     network_routes = make_network_routes(swarm.networks(networks), containers.service_verbs)
     swarm_routes = [*make_swarm_routes(swarm), *make_service_routes(swarm)]

@@ -12,6 +12,7 @@ from sampan.daemon.images import ImageWiring
 from sampan.daemon.listeners import open_tcp
 from sampan.engine.containers.create.validate import parse_container_mode
 from sampan.engine.containers.record import Container
+from sampan.engine.definitions.model import UpdateDocuments
 from sampan.engine.events import EngineEvent
 from sampan.engine.updates.kept_tags import KeptTags
 from sampan.errors import InvalidArgument, SampanError
@@ -27,6 +28,7 @@ if TYPE_CHECKING:
 
 log = logging.getLogger(__name__)
 
+_SAVED = ("update-history", "update-hook")  # kinds of documents
 _CHANGES = frozenset({"create", "start", "rename", "unpause", "destroy"})
 
 
@@ -55,6 +57,29 @@ class UpdateWiring:
         for container in self._core.containers.list():
             self._load_parts(container)
         self._core.events.observers.append(self._observe)
+        await self._serve_hook()
+
+    async def export(self) -> UpdateDocuments:
+        found = {
+            kind: await self._core.workers.run(self._core.storage.documents(kind).all)
+            for kind in _SAVED
+        }
+        return {
+            kind: {key: body.decode() for key, body in rows} for kind, rows in found.items() if rows
+        }
+
+    async def restore(self, documents: UpdateDocuments) -> None:
+        """Take over another engine's documents, where this one has none."""
+        present = await self.export()
+        for kind in _SAVED:
+            rows = documents.get(kind, {}).items()
+            new = {key: body.encode() for key, body in rows if key not in present.get(kind, ())}
+            await self._core.workers.run(self._core.storage.documents(kind).put_many, new)
+        if self._updater:
+            await self._updater.load()
+        await self._serve_hook()
+
+    async def _serve_hook(self) -> None:
         try:
             if await self._core.workers.run(self._hooks.all):
                 await self._hook.enable()

@@ -100,6 +100,7 @@ def test_another_engine_gets_the_same_definitions(source, tmp_path):
     source.sampan("job", "run", "nightly")
     source.sampan("job", "pause", "nightly")
     source.logins.write_text(json.dumps({"auths": {"registry.example": {"auth": "YTpi"}}}))
+    hook = source.call("POST", "/sampan/updates/hook?listen=127.0.0.1:0")
     found, image = export(source), tmp_path / "app.tar"
     assert [one["Name"] for one in found["Containers"]] == [
         "p-web-1",
@@ -111,6 +112,7 @@ def test_another_engine_gets_the_same_definitions(source, tmp_path):
     request = found["Containers"][0]["Request"]
     assert (request["Env"], request["Cmd"], request["WorkingDir"]) == (["ZONE=utc"], None, "")
     assert "org.sampan.backup" not in request["Labels"]
+    source.call("DELETE", "/sampan/updates/hook")
     docker("save", "-o", image, "app")
     source.sampan("job", "rm", "--runs", "remove", "nightly")
     source.remove_containers()
@@ -130,6 +132,7 @@ def test_another_engine_gets_the_same_definitions(source, tmp_path):
         assert again["Logins"].pop("other") == {"auth": "eDp5"}
         assert without_accidents(again) == without_accidents(found)
         assert json.loads((tmp_path / "config.json").read_text())["psFormat"] == "x"
+        assert target.call("POST", "/sampan/updates/hook") == hook
         target.docker("start", "p-web-1", "db", "side")
         assert target.docker("exec", "p-web-1", "sh", "-c", LOOK).stdout == SEEN
         assert target.inspect("p-web-1")["Config"]["Image"] == "app"

@@ -12,6 +12,7 @@ from sampan.wire.replacement import InjectedFile
 from sampan.wire.volumes import VolumeCreate
 
 RegistryAuths = dict[str, dict[str, str]]  # `auths` of a client's config.json
+UpdateDocuments = dict[str, dict[str, str]]
 
 
 class ResolvedMount(Wire, frozen=True, kw_only=True):
@@ -58,10 +59,14 @@ class JobDefinition(Wire, frozen=True, kw_only=True):
 
 
 class EngineDefinitions(Wire, frozen=True, kw_only=True):
-    """The objects of an engine, or some of them, without images and data."""
+    """The objects of an engine, or some of them, without images and data.
+
+    `Updates` has what automatic updates store, by kind and key: bans, cooldowns, and the webhook.
+    """
 
     Volumes: list[VolumeCreate] = []
     Networks: list[NetworkCreate] = []
     Containers: list[ContainerDefinition] = []
     Jobs: list[JobDefinition] = []
     Logins: RegistryAuths = {}
+    Updates: UpdateDocuments = {}

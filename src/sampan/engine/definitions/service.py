@@ -2,12 +2,18 @@
 
 from collections.abc import Awaitable, Callable, Collection
 from pathlib import Path
+from typing import Protocol
 
 import msgspec
 
 from sampan.engine.definitions.containers import ContainerDefinitions
 from sampan.engine.definitions.inspected import define_network, define_volume
-from sampan.engine.definitions.model import EngineDefinitions, JobDefinition, RegistryAuths
+from sampan.engine.definitions.model import (
+    EngineDefinitions,
+    JobDefinition,
+    RegistryAuths,
+    UpdateDocuments,
+)
 from sampan.engine.definitions.order import order_to_create
 from sampan.engine.jobs.store import JobStore
 from sampan.engine.networks import LocalNetworks, view
@@ -19,6 +25,13 @@ from sampan.lib.text.textfile import decode_text
 from sampan.wire.filters import Filters
 
 
+class UpdateState(Protocol):
+    """The documents of automatic updates."""
+
+    async def export(self) -> UpdateDocuments: ...
+    async def restore(self, documents: UpdateDocuments) -> None: ...
+
+
 class DefinitionService(Collaborator, kw_only=True):
     """`logins` is the engine's config.json."""
 
@@ -28,6 +41,7 @@ class DefinitionService(Collaborator, kw_only=True):
     jobs: JobStore
     create_job: Callable[[JobDefinition], Awaitable[object]]
     logins: Path
+    updates: UpdateState
 
     async def export(self, names: Collection[str] = ()) -> EngineDefinitions:
         """Return all definitions, or only those of the named containers that exist."""
@@ -50,6 +64,7 @@ class DefinitionService(Collaborator, kw_only=True):
                 if one.job.spec and not one.removal
             ],
             Logins=(await run(self._read_logins))[1],
+            Updates=await self.updates.export(),
         )
 
     async def create(self, wanted: EngineDefinitions) -> list[str]:
@@ -59,6 +74,8 @@ class DefinitionService(Collaborator, kw_only=True):
         Return a warning for each network that got another subnet.
         """
         warnings = []
+        if wanted.Updates:
+            await self.updates.restore(wanted.Updates)
         if wanted.Logins:
             await self.containers.workers.run(self._add_logins, wanted.Logins)
         for volume in wanted.Volumes:

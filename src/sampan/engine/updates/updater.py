@@ -126,15 +126,19 @@ class ImageUpdater(ContainerVerb, kw_only=True):
     _loaded: asyncio.Event = field(default_factory=asyncio.Event)
     _saving: asyncio.Lock = field(default_factory=asyncio.Lock)
 
-    async def run(self) -> None:
-        """Load the histories, then check the subjects whenever they are due."""
+    async def load(self) -> None:
+        """Read the stored histories that aren't known yet."""
         for subject, body in await self.workers.run(self.documents.all):
             history = msgspec.json.decode(body, type=_History)
             last_ns = max([history.checked_ns, *(one.last_ns for one in history.sightings)])
             if last_ns + KEPT_NS > gotime.now_ns():
-                self._histories[subject] = history
+                self._histories.setdefault(subject, history)
             else:
                 await self.workers.run(self.documents.remove, subject)
+
+    async def run(self) -> None:
+        """Load the histories, then check the subjects whenever they are due."""
+        await self.load()
         self._loaded.set()
         while True:
             await asyncio.sleep(min(TICK_S, self.settings().interval_ns / gotime.NANOS))
