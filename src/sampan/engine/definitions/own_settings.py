@@ -9,6 +9,7 @@ from typing import TypeVar
 
 from msgspec.structs import replace
 
+from sampan.engine.containers.create.resolve import merge_argv
 from sampan.lib.labels import drop_inherited
 from sampan.oci.image_config import ImageRunConfig
 from sampan.wire.containers import ContainerConfig, HealthConfig
@@ -28,7 +29,10 @@ def read_own_settings(request: ContainerConfig, image: ImageRunConfig) -> Contai
         **{key: getattr(request, key) for key in ContainerConfig.__struct_fields__}
     )
     has_path = any(one.startswith("PATH=") and one in (own.Env or ()) for one in image.Env or ())
-    return subtract_image(own, image) if has_path or SHORT_ID.fullmatch(own.Hostname) else own
+    if not (has_path or SHORT_ID.fullmatch(own.Hostname)):
+        return own
+    entrypoint, command = merge_argv(own, image)  # some clients leave out the image's by themselves
+    return subtract_image(replace(own, Entrypoint=entrypoint, Cmd=command), image)
 
 
 def subtract_image(merged: Settings, image: ImageRunConfig) -> Settings:

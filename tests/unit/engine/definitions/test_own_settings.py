@@ -41,3 +41,5 @@ def test_the_same_program_runs_after_a_subtraction():
         if entrypoint != [""] or command:
             merged = merge(ContainerConfig(Entrypoint=entrypoint, Cmd=command), image)
             assert argv(merge(subtract_image(merged, image), image)) == argv(merged)
+            partial = ContainerConfig(Hostname="0123456789ab", Entrypoint=entrypoint, Cmd=command)
+            assert argv(merge(read_own_settings(partial, image), image)) == argv(merged)
