@@ -36,7 +36,7 @@ NOT_SAVED = {
     "file backup": "holds the key to the backups, which the owner keeps elsewhere",
     "file from-docker": "names the files of a Docker on this machine",
     "document pushed": "only spares a later push some uploads",
-    "document trash": "was removed on purpose",
+    **dict.fromkeys(("document trash", "document pruned-image"), "was removed on purpose"),
     "document paused-for-copy": "an earlier version's pauses, which end with their machine",
     "document project-history": "its images and snapshots aren't saved either",
     "document update-tags": "follows from the restored containers",

@@ -50,6 +50,7 @@ def select_project(index: BackupIndex, project: str) -> None:
         found,
         Containers=containers,
         Jobs=jobs,
+        Updates={kind: rows for kind, rows in found.Updates.items() if kind != "update-hook"},
         Volumes=[one for one in found.Volumes if one.Name in volumes],
         Networks=[one for one in found.Networks if one.Name in networks or is_own(one.Labels)],
     )
@@ -75,8 +76,8 @@ class EngineRestorer:
             session.steps.begin(f"Restoring the files of {group.name}")
             self._files.restore_trees(group.trees)
         session.steps.begin("Creating networks and containers")
-        with session.attempt("the registry logins"):
-            session.create(EngineDefinitions(Logins=wanted.Logins))
+        with session.attempt("the registry logins and the state of automatic updates"):
+            session.create(EngineDefinitions(Logins=wanted.Logins, Updates=wanted.Updates))
         for volume in wanted.Volumes:
             with session.attempt(f"volume {volume.Name}"):
                 session.create(EngineDefinitions(Volumes=[volume]))
