@@ -64,7 +64,7 @@ def fill(old):
 def test_everything_moves_and_goes_back(pair, tmp_path):
     old, new = pair
     fill(old)
-    service = {"image": BUSYBOX, "configs": ["conf"], "network_mode": "none", "command": "true"}
+    service = {"image": BUSYBOX, "configs": ["conf"], "network_mode": "none"}
     old.sampan(*write_project(tmp_path, {"web": service}, configs={"conf": {"content": "x"}}), "up")
     before = facts(old, "db")
     docker, ours = client_of(old), client_of(new)
