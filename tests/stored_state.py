@@ -19,6 +19,7 @@ DEFINED = {
 }
 _IMAGES = "the containers' images are saved as archives, or pulled again"
 _BUILDS = "the next build makes it again"
+_PAST = "tells of the lost machine's past; where alerts go is in alerts.json"
 _DAEMON = "belongs to one daemon on one machine"
 NOT_SAVED = {
     **dict.fromkeys(("table images", "table image_refs", "table image_digests"), _IMAGES),
@@ -26,6 +27,8 @@ NOT_SAVED = {
     **dict.fromkeys(("file content", "file snapshots"), _IMAGES),
     **dict.fromkeys(("document buildcache", "file cache-mounts", "file contexts"), _BUILDS),
     **dict.fromkeys(("file sampan.lock", "file daemon.log", "file engine-id", "file tmp"), _DAEMON),
+    **dict.fromkeys(("file recorder.db", "table records", "table samples"), _PAST),
+    **dict.fromkeys(("table subjects", "table state"), _PAST),
     "file sampan.db": "its tables have rows here",
     "table documents": "its kinds have rows here",
     "table spare": "only reserves room on the disk",

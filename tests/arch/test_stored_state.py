@@ -20,6 +20,14 @@ def find_state(text, names):
         if isinstance(node, ast.Assign) and _ROOT.search(ast.unparse(node.value))
     }
 
+    for node in nodes:  # also those within functions
+        for one in node.names if isinstance(node, ast.ImportFrom) else ():
+            if one.name.isupper():
+                names = {
+                    one.asname or one.name: getattr(importlib.import_module(node.module), one.name),
+                    **names,
+                }
+
     def read(node):
         found = node.value if isinstance(node, ast.Constant) else names.get(ast.unparse(node))
         return found.partition("/")[0] if isinstance(found, str) else f"({ast.unparse(node)})"

@@ -122,7 +122,7 @@ async def make_late_parts(
         *DiskUsageRouter(usage=_make_disk_usage(core, parts, containers, images, builds)).routes(),
         *make_login_routes(RegistryLogins(registries=registries)),
         *make_volume_routes(parts.volumes, swarm),
-        *await _start_copier(core, parts, images, containers),
+        *await _start_copier(core, parts, images, containers, updates),
         *await _start_trash(
             core, networks, parts, images, containers, swarm=swarm, recorder=recorder.recorder
         ),
@@ -158,7 +158,11 @@ def _make_definition_routes(service: DefinitionService) -> list[EngineRoute]:
 
 
 async def _start_copier(
-    core: Core, parts: Mechanisms, images: ImageWiring, containers: ContainerWiring
+    core: Core,
+    parts: Mechanisms,
+    images: ImageWiring,
+    containers: ContainerWiring,
+    automatic: UpdateWiring,
 ) -> list[EngineRoute]:
     """Unpause what an earlier daemon paused for a copy; return the routes of copies and updates."""
     copier = VolumeCopier(
@@ -171,7 +175,7 @@ async def _start_copier(
     await copier.resume_paused()
     replacer = containers.replacer
     core.background.spawn(replacer.watch.data.keep_expiring(), what="expiry of snapshots")
-    rollback = DataRollback(
+    rollback = automatic.data_rollback = DataRollback(
         **core.shared, replacer=replacer, data=replacer.watch.data, copier=copier
     )
     updates = ReplacementRouter(replacer=replacer, rollback=rollback)

@@ -14,6 +14,7 @@ from sampan.engine.containers.create.validate import parse_container_mode
 from sampan.engine.containers.record import Container
 from sampan.engine.definitions.model import UpdateDocuments
 from sampan.engine.events import EngineEvent
+from sampan.engine.replacement.data_rollback import DataRollback
 from sampan.engine.updates.kept_tags import KeptTags
 from sampan.errors import InvalidArgument, SampanError
 from sampan.lib.log import fields
@@ -39,6 +40,7 @@ class UpdateWiring:
         self, core: Core, containers: ContainerWiring, images: ImageWiring, registries: Registries
     ) -> None:
         self.config = core.config
+        self.data_rollback: DataRollback | None = None  # set once volumes can be copied
         self._core, self._containers = core, containers
         self._images, self._registries = images, registries
         self._hooks = core.storage.documents("update-hook")
@@ -76,7 +78,7 @@ class UpdateWiring:
             new = {key: body.encode() for key, body in rows if key not in present.get(kind, ())}
             await self._core.workers.run(self._core.storage.documents(kind).put_many, new)
         if self._updater:
-            await self._updater.load()
+            await self._updater.checker.load()
         await self._serve_hook()
 
     async def _serve_hook(self) -> None:
@@ -106,29 +108,33 @@ class UpdateWiring:
 
     def _ensure_updater(self) -> "ImageUpdater":
         if self._updater is None:
+            from sampan.engine.updates.checker import ReleaseChecker
             from sampan.engine.updates.installer import Installer
             from sampan.engine.updates.releases import Releases
             from sampan.engine.updates.rules import parse_interval_ns
             from sampan.engine.updates.updater import ImageUpdater, UpdateSettings
 
-            core = self._core
+            core, replacer = self._core, self._containers.replacer
+            checker = ReleaseChecker(
+                find_logins=lambda: self.config.config_file.with_name("config.json"),
+                projects=replacer.histories,
+                workers=core.workers,
+                releases=Releases(self._registries),
+                images=core.storage.images,
+                puller=self._images.puller,
+                tagger=self._images.tagger,
+                documents=core.storage.documents("update-history"),
+            )
             self._updater = ImageUpdater(
                 **core.shared,
                 settings=lambda: UpdateSettings(
                     interval_ns=parse_interval_ns(self.config.update_interval),
                     window=self.config.update_window,
-                    logins=self.config.config_file.with_name("config.json"),
                 ),
-                releases=Releases(self._registries),
-                images=core.storage.images,
-                puller=self._images.puller,
-                tagger=self._images.tagger,
+                checker=checker,
                 installer=Installer(
-                    **core.shared,
-                    replacer=self._containers.replacer,
-                    definitions=self._containers.definitions,
+                    **core.shared, replacer=replacer, definitions=self._containers.definitions
                 ),
-                documents=core.storage.documents("update-history"),
             )
             core.background.spawn(self._updater.run(), what="automatic updates")
         return self._updater
@@ -158,7 +164,8 @@ class UpdateWiring:
         return call.reply(await self._updater.list_statuses() if self._updater else [])
 
     async def _roll_back(self, call: EngineCall) -> web.Response:
-        heir = await self._ensure_updater().installer.roll_back(call.text("container"))
+        data = self.data_rollback if call.flag("with-data") else None
+        heir = await self._ensure_updater().installer.roll_back(call.text("container"), data)
         return call.reply({"Id": heir.id, "Image": heir.image_name})
 
     async def _enable_hook(self, call: EngineCall) -> web.Response:

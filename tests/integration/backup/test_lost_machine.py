@@ -222,7 +222,7 @@ def test_a_restored_machine_is_like_the_lost_one(disk, kind, restic, tmp_path, m
             assert "ecreate" not in server.compose("--dry-run", "up", "-d").stderr
             assert len(new.call("GET", "/containers/json?all=1")) == 3  # and no run of the job
             assert server.update() == updated
-            assert updated[0] == "2 2\n"
+            assert updated == ("2 2\n", before["web"])
             tested = new.sampan("backup", "test", "--from", *server.source, timeout=300).stdout
             assert tested.count(": works") == 3
             assert (

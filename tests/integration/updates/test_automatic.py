@@ -12,6 +12,10 @@ QUICK = ("-l", "org.sampan.update.monitor=1s", "--stop-signal", "KILL")
 
 
 class WithTags(Handler):
+    def answer(self, body, *more, **options):
+        is_index = b'"manifests"' in body[:200]
+        super().answer(body, *([json.loads(body)["mediaType"]] if is_index else more), **options)
+
     def do_GET(self):  # noqa: N802 - the name in its base
         if "/tags/list" not in self.path:
             super().do_GET()

@@ -155,13 +155,12 @@ def test_a_lone_container_goes_back_and_a_stop_bans_nothing(engine, registry):
             lambda: word in engine.docker("exec", "lone", "cat", "/main", check=False).stdout
         )
 
-    run(
-        engine,
-        "lone",
-        registry.release("lone:latest", "one"),
-        update="digest",
-        **{"update.monitor": "3s"},
+    flags = ["-l", "org.sampan.update=digest", "-l", "org.sampan.update.monitor=3s", "-v", "/data"]
+    image = registry.release("lone:latest", "one")
+    engine.sampan(
+        "run", "-d", "--name", "lone", "--stop-signal", "KILL", *flags, image, "sh", "/main"
     )
+    engine.docker("exec", "lone", "touch", "/data/before")
     assert "has had no update" in engine.sampan("updates", "rollback", "lone", check=False).stderr
     successor = engine.inspect("lone")["Id"][:12] + "_lone"
     registry.release("lone:latest", "two")
@@ -173,8 +172,10 @@ def test_a_lone_container_goes_back_and_a_stop_bans_nothing(engine, registry):
     engine.docker("start", "lone")
     await_main("two")
     eventually(lambda: list_updates(engine)["lone"]["Status"] == "up to date")
-    engine.sampan("updates", "rollback", "lone")
+    engine.docker("exec", "lone", "touch", "/data/after")
+    engine.sampan("updates", "rollback", "--with-data", "lone")
     await_main("one")
+    assert engine.docker("exec", "lone", "ls", "/data").stdout == "before\n"
     assert list_updates(engine)["lone"]["Status"].endswith("it was rolled back")
     saved = engine.call("GET", "/sampan/definitions")
     with running_engine(busybox=False) as other:
@@ -183,7 +184,9 @@ def test_a_lone_container_goes_back_and_a_stop_bans_nothing(engine, registry):
         ][0]
         other.docker("pull", digest)
         other.call(
-            "POST", "/sampan/definitions", {key: saved[key] for key in ("Containers", "Updates")}
+            "POST",
+            "/sampan/definitions",
+            {key: saved[key] for key in ("Volumes", "Containers", "Updates")},
         )
         assert list_updates(other)["lone"]["Status"].endswith("it was rolled back")
 

@@ -30,12 +30,18 @@ def run_hook(context: Context, flags: Flags, _arguments: list[str]) -> None:
     context.out(render_document(hook, "{{json .}}" if text == "json" else text) + "\n")
 
 
-def run_rollback(context: Context, _flags: Flags, names: list[str]) -> None:
-    image = context.client.post("/sampan/updates/rollback", [("container", names[0])])["Image"]
-    context.say(f"{names[0]} runs {image} again; its data are as the update left them")
+def run_rollback(context: Context, flags: Flags, names: list[str]) -> None:
+    query = [("container", names[0]), ("with-data", str(int(flags.on("with-data"))))]
+    image = context.client.post("/sampan/updates/rollback", query)["Image"]
+    data = "the data from before the update" if flags.on("with-data") else "today's data"
+    context.say(f"{names[0]} runs the earlier {image} again, with {data}")
 
 
-ROLLBACK = Command(run_rollback, "CONTAINER")
+ROLLBACK = Command(
+    run_rollback,
+    "[OPTIONS] CONTAINER",
+    flags=(Flag("--with-data", "Also return its data to the update's snapshot"),),
+)
 UPDATES = Command(
     run_updates,
     "[OPTIONS]",

@@ -9,6 +9,7 @@ containers first, so after a kill of the daemon the next check goes on where thi
 import asyncio
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import suppress
+from functools import partial
 
 from msgspec import Struct, field
 from msgspec.structs import replace
@@ -19,6 +20,7 @@ from sampan.engine.containers.verb import ContainerVerb
 from sampan.engine.definitions.containers import ContainerDefinitions
 from sampan.engine.definitions.model import ContainerDefinition
 from sampan.engine.definitions.order import order_to_start
+from sampan.engine.replacement.data_rollback import DataRollback
 from sampan.engine.replacement.history import name_history
 from sampan.engine.replacement.replacer import ReplaceOptions, Replacer
 from sampan.engine.replacement.undo import ReplaceFailed
@@ -28,6 +30,7 @@ from sampan.lib.ids import ContainerId
 from sampan.lib.labels import COMPOSE, UPDATE_SETTING
 from sampan.oci.digest import Digest
 from sampan.oci.reference import parse_reference
+from sampan.wire.replacement import DataRollbackRequest
 
 RECONNECTED_S = 120.0  # for a container whose network's owner has just been replaced
 MIGRATED_S = 3600.0  # after which the owner is told; a migration is never killed
@@ -75,9 +78,7 @@ class Installer(ContainerVerb, kw_only=True):
                 if former.Id not in members:
                     await self._migrate(former, release, running[0])
                     continue
-                await self.live.starts.until(
-                    lambda one=former: self._is_connected(one.Id), RECONNECTED_S
-                )
+                await self.live.starts.until(partial(self._is_connected, former.Id), RECONNECTED_S)
                 async with self._replacing:
                     if old := self._find_running(former.Id):
                         heir = await self._replace(await self.definitions.export(old), release)
@@ -204,8 +205,11 @@ class Installer(ContainerVerb, kw_only=True):
                         down="true",
                     )
 
-    async def roll_back(self, text: str) -> Container:
-        """Undo the last update of a container outside of projects, and return the running one."""
+    async def roll_back(self, text: str, data: DataRollback | None) -> Container:
+        """Undo the last update of a container outside of projects, and return the running one.
+
+        With `data`, its volumes first return to the snapshots of that update.
+        """
         present = self.registry.get(text)
         key, histories = name_history(present), self.replacer.histories
         if service := present.own_labels.get(_SERVICE):
@@ -214,6 +218,9 @@ class Installer(ContainerVerb, kw_only=True):
         if not (changes := histories.list_changes(key)):
             raise NotFound(f"nothing to roll back: {present.name} has had no update")
         former = changes[-1].Replaced[0]
+        if data:
+            numbers = {str(present.id): changes[-1].Number}
+            await data.roll_back(key, DataRollbackRequest(Changes=numbers, Replaced=[present.id]))
         await histories.note_change(key, "rollback", [present.id])
         options = ReplaceOptions(image_id=former.Images[0], files=former.Files)
         heir = await self.replacer.replace(present.id, former.Config, options)

@@ -70,7 +70,7 @@ class KeptTags(ContainerVerb, kw_only=True):
         if (kept := self._kept.get(f"{project}/{service}")) is None:
             return request, []
         rules = [read_labels(labels).get(UPDATE, "")]
-        if not kept.rule:
+        if not kept.rule or f"{COMPOSE}hook" in labels:
             same = ((key, one) for key, one in self._kept.items() if one.image == kept.image)
             rules += [one.rule for key, one in same if key.startswith(f"{project}/")]
         try:

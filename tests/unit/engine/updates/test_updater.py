@@ -4,8 +4,8 @@ from types import SimpleNamespace
 from unittest.mock import AsyncMock, MagicMock
 
 import pytest
-from sampan.engine.replacement.undo import ReplaceFailed
 
+from sampan.engine.replacement.undo import ReplaceFailed
 from sampan.engine.updates import updater as module
 from sampan.engine.updates.updater import RETRY_NS, ImageUpdater
 from sampan.errors import Conflict, Denied, Unavailable
@@ -21,12 +21,12 @@ HOUR_NS = 3600 * 10**9
 async def test_a_release_is_not_given_up_because_the_disk_was_full(cause, is_given_up):
     failure = ReplaceFailed("app", "why", [])
     failure.__cause__ = cause
-    updater = MagicMock(_pull=AsyncMock(), _save=AsyncMock(), _ban=AsyncMock(), workers=AsyncMock())
+    updater = MagicMock(checker=AsyncMock(get_history=MagicMock()), workers=AsyncMock())
     updater._explain_wait.return_value = ""
     updater.installer.install = AsyncMock(side_effect=failure)
     with pytest.raises(ReplaceFailed):
         await ImageUpdater._update(updater, [MagicMock()], MagicMock())
-    assert updater._ban.called == is_given_up
+    assert updater.checker.ban.called == is_given_up
 
 
 @pytest.mark.parametrize(
@@ -37,7 +37,7 @@ def test_a_passing_fault_is_tried_again_soon_and_a_lasting_one_is_told_once(
 ):
     updater, watched = MagicMock(_faults={}, _pushed=set()), MagicMock()
     updater.settings.return_value.interval_ns = HOUR_NS
-    history = updater._get_history.return_value = SimpleNamespace(
+    history = updater.checker.get_history.return_value = SimpleNamespace(
         checked_ns=module.gotime.now_ns(), begun_ns=0
     )
     noting = partial(ImageUpdater._noting_failure, updater, [watched])

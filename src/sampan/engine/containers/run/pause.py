@@ -19,8 +19,8 @@ from sampan.runtime.monitor.control import MonitorGone
 
 
 class Pauser(ContainerVerb):
-    async def pause(self, text: str, *, held: bool = False) -> None:
-        """Freeze the container; with `held` its processes run again when this daemon ends.
+    async def pause(self, text: str) -> None:
+        """Freeze the container, once no copy of its files holds it.
 
         Raises NoSuchContainer and Conflict (not running, restarting, paused already).
         """
@@ -38,7 +38,7 @@ class Pauser(ContainerVerb):
             task = self.live.task(container.id)
             await self.registry.update(container.id, partial(record.set_paused, value=True))
             try:
-                await task.pause(held=held)
+                await task.pause()
             except BaseException as error:
                 await self.registry.update(container.id, partial(record.set_paused, value=False))
                 if isinstance(error, MonitorGone):  # it ends just now
