@@ -17,6 +17,7 @@ from bench.reliability.nights import nights
 from bench.reliability.power_cut import cuts
 from bench.reliability.proxies import soak_proxied_kills, soak_proxied_updates
 from bench.reliability.prunes import prune_on_small_disk
+from bench.reliability.recorder import measure_recorder
 from bench.reliability.stalled_engine import stall_engine
 from bench.reliability.stalled_hub import stall_hub
 from bench.reliability.undo import kill_undoing
@@ -32,6 +33,7 @@ ROUNDS = {
     "stalls": lambda asked: stall_engine(asked.stalled, kinds=asked.kind),
     "hub-stalls": lambda asked: stall_hub(asked.stalled, kinds=asked.kind),
     "nights": lambda asked: nights(asked.faults, asked.seed),
+    "recorder": lambda _: measure_recorder(),
     "undo": lambda asked: kill_undoing(asked.undos, asked.seed),
     "prunes": lambda asked: prune_on_small_disk(asked.prunes, asked.seed),
     "history": lambda asked: measure_history(asked.builds, buildx=asked.buildx),

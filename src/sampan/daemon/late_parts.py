@@ -37,7 +37,6 @@ from sampan.engine.replacement.data_rollback import DataRollback
 from sampan.engine.trash.namesakes import Namesakes
 from sampan.engine.trash.undo import TrashVerbs
 from sampan.engine.volume_copies import VolumeCopier
-from sampan.recorder.load import LoadSampler
 from sampan.recorder.recorder import Recorder
 from sampan.recorder.routes import RecorderRouter
 from sampan.recorder.settings import parse_recording
@@ -98,7 +97,7 @@ async def make_late_parts(
     await pauses.end_visible(results.folder / "paused.json")
     advise_on_firewall(core)
     domains = DomainWiring(core)
-    recorder = RecorderRouter(recorder=_start_recorder(core, parts, containers), backups=coverage)
+    recorder = _start_recorder(core, parts, containers, histories, coverage)
     networks = LocalNetworks(
         service=parts.network, containers=core.containers, events=core.events, trash=core.trash
     )
@@ -137,16 +136,23 @@ async def make_late_parts(
     return LateEngineParts(images, registries, backups, updates, domains, recorder, routes)
 
 
-def _start_recorder(core: Core, parts: Mechanisms, containers: ContainerWiring) -> Recorder:
+def _start_recorder(
+    core: Core,
+    parts: Mechanisms,
+    containers: ContainerWiring,
+    histories: ProjectHistories,
+    backups: BackupCoverage,
+) -> RecorderRouter:
     recorder = Recorder(
         **core.shared,
         settings=parse_recording(core.config.recorder),
-        sampler=LoadSampler(parts.layout),
+        layout=parts.layout,
         logs=containers.lifecycle.logs,
         trash=core.trash,
+        histories=histories,
     )
     core.background.spawn(recorder.run(), what="recorder")
-    return recorder
+    return RecorderRouter(recorder=recorder, backups=backups)
 
 
 def _make_definition_routes(service: DefinitionService) -> list[EngineRoute]:

@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from sampan.engine.containers.record import Container
     from sampan.logs.jsonfile import JsonLogRecord
     from sampan.runtime.task_spec import ExitStatus
-    from sampan.wire.recorder.records import RecordedFact
+    from sampan.wire.recorder.records import Advice, RecordedFact
 
 KEPT = 1024  # dockerd keeps 256; clients ask with `since` for at least those
 _MOST_NOTES = 10_000  # that wait for the recorder
@@ -57,13 +57,6 @@ class EventNote(Struct, frozen=True):
     event: EngineEvent
     container: "Container | None" = None
     end: RunEnd | None = None
-
-
-class Advice(Struct, frozen=True):
-    """A line of `sampan status` that is no problem: a sentence, and the command that helps."""
-
-    text: str
-    command: str = ""
 
 
 class EventLog:

@@ -30,6 +30,7 @@ log = logging.getLogger(__name__)
 
 HEARTBEAT_S = 180.0
 FIRST_RETRY_S, _LAST_RETRY_S = 2.0, 120.0
+_GRACE_S = 3.0
 MOST_WAITING = 500  # for each receiver; the oldest are dropped
 _KEY = "\n"  # begins the keys of messages, and no subject
 
@@ -141,16 +142,24 @@ class Alerts(Collaborator):
         while receiver.is_heartbeat:
             await self._try(receiver, None)
             await asyncio.sleep(HEARTBEAT_S)
-        pause_s = FIRST_RETRY_S
+        pause_s = 0.0
         while keys := self._list_keys(receiver):
-            error = await self._try(receiver, self.waiting[keys[0]])
-            if error is None or isinstance(error, InvalidArgument):  # it will never take this one
-                self.waiting.pop(keys[0], None)
-                self.on_change()
-                pause_s = FIRST_RETRY_S
-            else:
-                await asyncio.sleep(pause_s)
-                pause_s = min(2 * pause_s, _LAST_RETRY_S)
+            attempt = asyncio.ensure_future(self._send_next(receiver, keys[0]))
+            try:
+                is_done = await asyncio.shield(attempt)
+            finally:  # a daemon that stops lets a quick receiver finish, or it would get it twice
+                await asyncio.wait([attempt], timeout=_GRACE_S)
+                attempt.cancel()
+            pause_s = 0 if is_done else min(2 * pause_s or FIRST_RETRY_S, _LAST_RETRY_S)
+            await asyncio.sleep(pause_s)
+
+    async def _send_next(self, receiver: AlertReceiver, key: str) -> bool:
+        """Send a message, and remove it if it was taken or never will be; return whether so."""
+        error = await self._try(receiver, self.waiting[key]) if key in self.waiting else None
+        if is_done := error is None or isinstance(error, InvalidArgument):
+            self.waiting.pop(key, None)
+            self.on_change()
+        return is_done
 
     async def _try(self, to: AlertReceiver, message: AlertMessage | None) -> SampanError | None:
         """Send a message or a heartbeat once; remember and return the failure."""

@@ -21,6 +21,7 @@ from sampan.lib.concurrency.workers import Workers
 from sampan.lib.go.gotime import now_ns
 from sampan.lib.needs import APPRISE
 from sampan.lib.tls import client_context
+from sampan.lib.web.bodies import open_session
 from sampan.lib.web.failures import describe_failure
 from sampan.lib.web.proxies import read_proxies
 from sampan.recorder.facts import clean
@@ -103,22 +104,20 @@ async def send(receiver: AlertReceiver, message: AlertMessage | None, workers: W
         return
     try:
         async with (
-            aiohttp.ClientSession(timeout=aiohttp.ClientTimeout(total=LIMIT_S)) as session,
+            open_session(timeout=aiohttp.ClientTimeout(total=LIMIT_S)) as session,
             session.request(
                 "GET" if receiver.is_heartbeat else "POST",
                 receiver.url,
                 data=None if receiver.is_heartbeat else msgspec.json.encode(message),
-                headers={"Content-Type": "application/json", "User-Agent": "sampan"},
+                headers={"Content-Type": "application/json"},
                 ssl=await workers.run(client_context),
                 proxy=read_proxies(os.environ).find(receiver.url),
                 allow_redirects=receiver.is_heartbeat,  # a redirected POST loses its body
             ) as answer,
         ):
             status, said = answer.status, clean(answer.reason or "")
-    except (aiohttp.ClientResponseError, aiohttp.InvalidURL) as error:  # their texts have the URL
-        raise Unavailable(f"no valid answer ({type(error).__name__})") from error
     except (aiohttp.ClientError, OSError, ValueError) as error:
-        raise Unavailable(describe_failure(error)) from error
+        raise Unavailable(_hide_url(describe_failure(error), receiver)) from error
     if status >= 300:
         raise (InvalidArgument if status in _REFUSALS else Unavailable)(f"HTTP {status} {said}")
 
@@ -152,6 +151,11 @@ async def _run_apprise(url: str, body: str, *arguments: str) -> tuple[int, str]:
         await process.wait()
     lines = output.decode(errors="replace").splitlines()
     said = next((x for x in lines if " - WARNING - " in x or " - ERROR - " in x), "no reason given")
-    for word in sorted(re.findall(r"[^:/@?&=#,]{4,}", url.partition("://")[2]), key=len)[::-1]:
-        said = said.replace(word, "…")
-    return process.returncode or 0, clean(said.split(" - ", 2)[-1])
+    return process.returncode or 0, _hide_url(said.split(" - ", 2)[-1], AlertReceiver(url))
+
+
+def _hide_url(text: str, receiver: AlertReceiver) -> str:
+    """Return an error's text without those words of the URL that its address doesn't show."""
+    for word in sorted(re.findall(r"[^:/@?&=#,]{4,}", receiver.url), key=len, reverse=True):
+        text = text if word in receiver.address else text.replace(word, "…")
+    return clean(text)

@@ -14,6 +14,7 @@ from sampan.wire.recorder.wording import format_span, tell
 # Ordinary life. `trial` is the end of an update's new container, which the update judges.
 CREATED, UPDATED, CHANGED, STARTED, HEALTHY = "created", "updated", "changed", "started", "healthy"
 STOPPED, FINISHED, REMOVED, OTHER, TRIAL = "stopped", "finished", "removed", "other", "trial"
+RESTARTED = "restarted"  # by its restart policy
 # Faults that are over when the subject has run well. `memory` ends no run; `oom` does.
 EXITED, OOM, START_FAILED, MEMORY = "exited", "oom", "start-failed", "memory"
 UNHEALTHY, UPDATE_FAILED, SWARM_FAULT = "unhealthy", "update-failed", "swarm"
@@ -21,6 +22,7 @@ UNHEALTHY, UPDATE_FAILED, SWARM_FAULT = "unhealthy", "update-failed", "swarm"
 FAILED, SUCCEEDED = "failed", "succeeded"
 CRASH_LOOP, OVER = "crash-loop", "over"
 
+ENDINGS = frozenset({STOPPED, FINISHED, REMOVED})
 CRASHES = frozenset({EXITED, OOM, START_FAILED})
 FAULTS = CRASHES | {MEMORY, UNHEALTHY, UPDATE_FAILED, SWARM_FAULT, FAILED}
 LOOP_CRASHES = 3
@@ -49,13 +51,6 @@ class Problem(Struct, frozen=True):
             what = f"{'was' if is_over else 'is'} in a crash loop ({count}): it {fault.What}"
             fault = replace(fault, Kind=CRASH_LOOP, What=what)
         return add_text(fault)
-
-
-def add_fault(problem: Problem | None, fault: RecordedFact) -> Problem:
-    """Return the problem that a fault begins or continues."""
-    problem = problem or Problem(fault, fault.Time, 0)
-    crashes = problem.crashes + (fault.Kind in CRASHES)
-    return replace(problem, fault=fault, crashes=crashes, ending=None)
 
 
 def add_text(fact: RecordedFact) -> RecordedFact:

@@ -157,8 +157,8 @@ class RecorderJournal:
 
 def _make_row(entry: FactEntry) -> Row:
     fact, kept = entry.fact, None
-    if entry.end and entry.end.lines is not None:
-        lines = [RunLine(one.time, one.stream, one.log) for one in entry.end.lines]
+    if entry.lines is not None:
+        lines = [RunLine(one.time, one.stream, one.log) for one in entry.lines]
         kept = zlib.compress(msgspec.json.encode(lines))
     head = fact.Subject, fact.Time, 0, fact.Kind, fact.ContainerId, fact.Container
     return *head, msgspec.json.encode(fact), kept

@@ -5,18 +5,18 @@ client's signal came just before it. Runs in a worker thread, one batch at a tim
 """
 
 import signal
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 
 from msgspec import Struct
-from msgspec.structs import replace
 
-from sampan.engine.causes import HEALTH_CHECK, SHUTDOWN
+from sampan.engine.causes import HEALTH_CHECK, RESTART_POLICY, SHUTDOWN
 from sampan.engine.containers.record import HEALTH_UNHEALTHY, RETIRED, Container
 from sampan.engine.events import EngineEvent, EventNote, RunEnd
 from sampan.lib.go.gotime import NANOS
 from sampan.lib.ids import short
-from sampan.lib.labels import ALERTS, BACKUP_TRIAL, COMPOSE
+from sampan.lib.labels import ALERTS, BACKUP_TRIAL
+from sampan.logs.jsonfile import JsonLogRecord
 from sampan.recorder import facts
 from sampan.recorder.facts import JOB_LABEL, clean, find_subject, make_command
 from sampan.runtime.restart import decide_at_daemon_start
@@ -54,7 +54,7 @@ class FactEntry(Struct, frozen=True):
 
     fact: RecordedFact
     is_quiet: bool = False
-    end: RunEnd | None = None
+    lines: Sequence[JsonLogRecord] | None = None
 
 
 def read_version(container: Container) -> ImageVersion:
@@ -108,11 +108,11 @@ class Narrator:
             ContainerId=event.attributes.get("new", container.id),
             Command=make_command("why", subject),
         )
-        if fact.Kind == facts.UPDATED:
-            fact = replace(fact, Command=_find_way_back(container))
         if note.end and JOB_LABEL in container.own_labels:
             self._job_ends[subject] = fact
-        return FactEntry(fact, self._is_quiet(container, fact, note.end), note.end)
+        return FactEntry(
+            fact, self._is_quiet(container, fact, note.end), note.end.lines if note.end else None
+        )
 
     def _is_quiet(self, container: Container, fact: RecordedFact, end: RunEnd | None) -> bool:
         if fact.Kind == facts.STOPPED:  # by the engine, which doesn't make a problem go away
@@ -146,6 +146,8 @@ class Narrator:
             return facts.OTHER, "was renamed", f" from {given['oldName'][1:]}{by}"
         if action == "stop" and container.id not in self._signals:  # between two of its runs
             return facts.STOPPED, "was stopped", by
+        if action == "start" and event.cause.reason == RESTART_POLICY:
+            return facts.RESTARTED, "was started", by
         if action == "oom":
             return facts.MEMORY, "ran out of memory", _name_limit(container)
         return (*_PLAIN[action], by) if action in _PLAIN and not container.succession else None
@@ -269,10 +271,3 @@ def _tell_exit(container: Container, end: RunEnd) -> _Told:
 def _name_limit(container: Container) -> str:
     limit = container.host.Memory
     return f" (its limit is {format_bytes(limit)})" if limit else " (it has no limit of its own)"
-
-
-def _find_way_back(container: Container) -> str:
-    project, _, service = find_subject(container).partition("/")
-    if f"{COMPOSE}service" in container.own_labels and service:
-        return make_command("compose -p", project, "rollback", service)
-    return ""

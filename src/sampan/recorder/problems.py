@@ -16,13 +16,11 @@ from sampan.engine.containers.record import HEALTH_HEALTHY, Container
 from sampan.lib.go.gotime import NANOS
 from sampan.lib.labels import TASK_LABEL
 from sampan.recorder import facts
-from sampan.recorder.facts import Problem, add_fault, find_subject
+from sampan.recorder.facts import ENDINGS, Problem, find_subject
 from sampan.recorder.narrator import FactEntry
 from sampan.recorder.settings import RecorderSettings
 from sampan.wire.recorder.records import RecordedFact
 from sampan.wire.recorder.wording import format_span
-
-_ENDINGS = frozenset({facts.STOPPED, facts.FINISHED, facts.REMOVED})
 
 
 class Problems:
@@ -37,7 +35,9 @@ class Problems:
         fact, subject = entry.fact, entry.fact.Subject
         problem = self.open.get(subject)
         if fact.Kind in facts.FAULTS and not entry.is_quiet:
-            self.open[subject] = add_fault(problem, fact)
+            begun = problem or Problem(fact, fact.Time, 0)
+            crashes = begun.crashes + (fact.Kind in facts.CRASHES)
+            self.open[subject] = replace(begun, fault=fact, crashes=crashes, ending=None)
             self._opened_s.setdefault(subject, now_s)
             self._well_s.pop(subject, None)
             # Other parts repeat a fault for as long as it lasts, and a kernel its lack of memory.
@@ -46,7 +46,7 @@ class Problems:
             before = problem.fault
             return fact.Time - before.Time > 3600 or replace(before, Time=fact.Time) != fact
         if problem and not entry.is_quiet:
-            is_ending = fact.Kind in ({facts.SUCCEEDED} if _is_reported(problem) else _ENDINGS)
+            is_ending = fact.Kind in ({facts.SUCCEEDED} if _is_reported(problem) else ENDINGS)
             if is_ending or (fact.Kind == facts.STARTED and not _is_reported(problem)):
                 self.open[subject] = replace(problem, ending=fact if is_ending else None)
         return fact.Kind != facts.SUCCEEDED or bool(fact.Command)
@@ -85,7 +85,7 @@ class Problems:
             if ending is None or (swarm and swarm.get(subject)):
                 self._well_s.pop(subject, None)
                 continue
-            is_calm = ending.Kind not in _ENDINGS
+            is_calm = ending.Kind not in ENDINGS
             if self._well_s.get(subject, (None,))[0] != is_calm:
                 self._well_s[subject] = is_calm, now_s
             if now_s - self._well_s[subject][1] >= self._settings.calm_s / (1 if is_calm else 5):

@@ -19,8 +19,10 @@ from sampan.engine.containers.io.logs import LogReading
 from sampan.engine.containers.record import HEALTH_UNHEALTHY, Container
 from sampan.engine.containers.verb import ContainerVerb
 from sampan.engine.events import EventNote, RunEnd
+from sampan.engine.replacement.history import ProjectHistories
 from sampan.engine.trash.store import Trash
 from sampan.errors import Unavailable
+from sampan.linux.cgroups import CgroupLayout
 from sampan.recorder import facts
 from sampan.recorder.alerts import Alerts
 from sampan.recorder.facts import find_subject
@@ -43,14 +45,14 @@ DISK = "the disk"
 GATHER_S, _PAUSE_S = 2.0, 0.1  # for ordinary notes; between two writes at least
 _NOTES_AT_ONCE = 500
 _LOOKS_IN_A_SAMPLE = 4
-_URGENT = frozenset({"oom", "start_failed", "update_failed", "health", "open", "close"})
 
 
 class Recorder(ContainerVerb, kw_only=True, dict=True):
     settings: RecorderSettings
-    sampler: LoadSampler
+    layout: CgroupLayout
     logs: LogReading
     trash: Trash
+    histories: ProjectHistories
     _noted: asyncio.Event = field(default_factory=asyncio.Event)
     _urgent: asyncio.Event = field(default_factory=asyncio.Event)
     _writing: asyncio.Lock = field(default_factory=asyncio.Lock)
@@ -61,7 +63,7 @@ class Recorder(ContainerVerb, kw_only=True, dict=True):
     def __post_init__(self) -> None:
         root = self.paths.data_root
         self.journal = RecorderJournal(RecorderStore(root / "recorder.db"), self.settings)
-        self.problems = Problems(self.settings)
+        self.problems, self.sampler = Problems(self.settings), LoadSampler(self.layout)
         self.alerts = Alerts(root / "alerts.json", self.workers, self.background, self._hurry)
 
     async def run(self) -> None:
@@ -74,7 +76,7 @@ class Recorder(ContainerVerb, kw_only=True, dict=True):
             is_due = time.monotonic() >= look_s
             look_s = time.monotonic() + self.settings.look_s if is_due else look_s
             try:
-                await self._work(looks=is_due)
+                await self.background.finish(self._work(looks=is_due), what="recorder")
             except Exception:  # the boundary of the task: the next time may go better
                 log.exception("recorder failed")
             await asyncio.sleep(_PAUSE_S)
@@ -84,9 +86,10 @@ class Recorder(ContainerVerb, kw_only=True, dict=True):
 
     def _hear(self, note: EventNote) -> None:
         self._noted.set()
-        event, end = note.event, note.end
-        is_fault = end and end.status.code and not (end.is_asked or end.is_attended)
-        is_urgent = is_fault or event.action in _URGENT or event.type == "backup"
+        if end := note.end:
+            is_urgent = bool(end.status.code) and not (end.is_asked or end.is_attended)
+        else:
+            is_urgent = not note.event.number or note.event.type == "backup"
         if is_urgent or len(self.events.notes) > _NOTES_AT_ONCE:
             self._urgent.set()
 
@@ -178,8 +181,9 @@ class Recorder(ContainerVerb, kw_only=True, dict=True):
     def open_stories(self) -> "Stories":
         from sampan.recorder.story import Stories  # only engines with something to tell load it
 
-        store, calm_s = self.journal.store, self.settings.calm_s
-        return Stories(store, self.problems.open, self.logs, self.trash, calm_s)
+        return Stories(
+            self.journal.store, self.problems.open, self.logs, self.trash, self.histories
+        )
 
     # --- looks ------------------------------------------------------------------------------------
 

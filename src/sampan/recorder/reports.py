@@ -3,13 +3,13 @@
 import asyncio
 import json
 import logging
+import math
 import time
 from collections import defaultdict
 from collections.abc import Sequence
 from contextlib import suppress
 
 from sampan.engine.backups.coverage import BackupCoverage, BackupStatus
-from sampan.engine.events import Advice
 from sampan.errors import Unavailable
 from sampan.recorder import facts
 from sampan.recorder.facts import add_text, clean, find_subject, make_command
@@ -18,12 +18,12 @@ from sampan.recorder.recorder import Recorder
 from sampan.recorder.store import STEPS_S
 from sampan.recorder.story import DAY_S, Stories
 from sampan.wire.recorder.records import (
+    Advice,
     EngineStatus,
     LoadPoint,
     LoadReport,
     LoadSeries,
     RecordedFact,
-    Suggestion,
 )
 from sampan.wire.recorder.wording import format_span
 
@@ -47,8 +47,8 @@ async def report_status(recorder: Recorder, coverage: BackupCoverage) -> EngineS
     running = sum(bool(one.state.pid) for one in containers)
     disk = await recorder.workers.run(measure_disk, recorder.paths.data_root)
     recent: list[RecordedFact] = []
-    advice = [Advice(f"Nothing is being recorded: {recorder.journal.failure}")]
-    advice = advice if recorder.journal.failure else []
+    failure = recorder.journal.failure
+    advice = [Advice(f"Nothing is being recorded: {failure}")] if failure else []
     with suppress(Unavailable):
         recent, failed = await recorder.workers.run(_read_recent, recorder.open_stories())
         present = {find_subject(one) for one in containers} if failed else set()
@@ -70,7 +70,7 @@ async def report_status(recorder: Recorder, coverage: BackupCoverage) -> EngineS
             log.exception("no advice")
     return EngineStatus(
         Problems=sorted(problems, key=lambda one: one.Since),
-        Advice=[Suggestion(one.text, one.command) for one in advice],
+        Advice=advice,
         Recent=recent,
         Running=running,
         Stopped=len(containers) - running,
@@ -100,7 +100,7 @@ def _advise_on_backups(backups: BackupStatus | None) -> list[Advice]:
     ]
     listed = clean(", ".join(names)) + (f" and {len(lacking) - 4} more" if lacking[4:] else "")
     if not backups.has_repository:
-        text = "No backup is set up" + (listed and f", so this is in none: {listed}")
+        text = "No backup is set up" + (listed and f". Data at risk: {listed}")
         return [Advice(text, "sampan backup --to FOLDER")]
     return [Advice(f"No backup has {listed}", "sampan backup --dry-run")] if lacking else []
 
@@ -124,16 +124,15 @@ async def _advise_on_alerts(recorder: Recorder) -> list[Advice]:
 async def report_load(
     recorder: Recorder, subjects: Sequence[str], span_s: tuple[float, float], points: int
 ) -> LoadReport:
-    """Return at most that many points of the subjects' load; without subjects, of all."""
+    """Return up to about that many points of the subjects' load; without subjects, of all."""
     now_s = time.time()
     since_s, until_s = max(span_s[0], now_s - recorder.settings.keep_s), min(span_s[1], now_s)
     kept = [step for step, kept_s in STEPS_S.items() if now_s - kept_s <= since_s + step]
-    wanted_s = max(1, until_s - since_s) / points
+    wanted_s = max(60, (until_s - since_s) / points)
     slot_s = max([one for one in kept if one <= wanted_s] or kept[:1])
-    step_s = slot_s * max(1, round(wanted_s / slot_s + 0.45))
-    first_s = (int(until_s) // slot_s + 1) * slot_s - step_s * max(
-        1, round((until_s - since_s) / step_s)
-    )
+    step_s = slot_s * max(1, math.ceil(wanted_s / slot_s - 0.05))
+    steps = max(1, round((until_s - since_s) / step_s))
+    first_s = (int(until_s) // slot_s + 1) * slot_s - steps * step_s
     slots = json.dumps(list(range(first_s // slot_s, int(until_s) // slot_s + 1)))
     values = first_s, slot_s, step_s, slots, *([json.dumps(subjects)] if subjects else [])
     statement = _POINTS.format(_OF_SOME if subjects else "")

@@ -12,7 +12,6 @@ Each reads after a flush, so that it knows all that has happened. Their code is 
 import time
 from collections.abc import AsyncIterator
 from contextlib import suppress
-from typing import TYPE_CHECKING
 
 from aiohttp import web
 from msgspec.structs import replace
@@ -20,16 +19,15 @@ from msgspec.structs import replace
 from sampan.engine.backups.coverage import BackupCoverage
 from sampan.engine.events import EngineEvent
 from sampan.errors import InvalidArgument, Unavailable
+from sampan.lib.ids import SHORT
 from sampan.lib.structs import Collaborator
 from sampan.recorder.delivery import AlertReceiver
+from sampan.recorder.facts import find_subject
 from sampan.recorder.recorder import Recorder
 from sampan.server.call import EngineCall
 from sampan.server.routers.events import parse_moment_ns
 from sampan.server.routes import EngineRoute, answer, with_body
 from sampan.wire.recorder.records import ReceiverRequest
-
-if TYPE_CHECKING:
-    from sampan.recorder.story import Stories
 
 _MOST_POINTS = 1500
 
@@ -55,9 +53,14 @@ class RecorderRouter(Collaborator, kw_only=True):
             answer("POST /sampan/alerts/test", lambda call: alerts.test(call.text("id"))),
         ]
 
-    async def _open_stories(self) -> "Stories":
-        await self.recorder.flush()
-        return self.recorder.open_stories()
+    async def _find_subject(self, text: str) -> str:
+        """Return the subject of a name or an id, once all that has happened is written."""
+        recorder = self.recorder
+        await recorder.flush()
+        container = recorder.registry.find(text) if "/" not in text else None
+        if container and (text == container.name or len(text) >= SHORT):
+            return find_subject(container)
+        return await recorder.workers.run(recorder.open_stories().find_subject, text)
 
     async def _tell_status(self, _call: EngineCall) -> object:
         from sampan.recorder.reports import report_status
@@ -66,23 +69,23 @@ class RecorderRouter(Collaborator, kw_only=True):
         return await report_status(self.recorder, self.backups)
 
     async def _tell_story(self, call: EngineCall) -> object:
-        stories, limit = await self._open_stories(), max(1, call.integer("limit") or 200)
-        story = await stories.tell(await stories.find_subject(call.text("name")), *_read_span(call))
-        return replace(story, Facts=story.Facts[-limit:])
+        subject = await self._find_subject(call.text("name"))
+        story = await self.recorder.open_stories().tell(subject, *_read_span(call))
+        return replace(story, Facts=story.Facts[-max(1, call.integer("limit") or 200) :])
 
     async def _read_log(self, call: EngineCall) -> object:
-        stories, name = await self._open_stories(), call.text("name")
-        number = min(abs(call.integer("number") or 0), 2**62)
-        return await stories.read_log(await stories.find_subject(name), name, number)
+        name, number = call.text("name"), min(abs(call.integer("number") or 0), 2**62)
+        read = self.recorder.open_stories().read_log
+        return await self.recorder.workers.run(read, await self._find_subject(name), name, number)
 
     async def _send_load(self, call: EngineCall) -> web.Response:
         from sampan.recorder.reports import report_load
 
-        stories, (since_s, until_s) = await self._open_stories(), _read_span(call)
+        since_s, until_s = _read_span(call)
         points = call.integer("points") or 60
         if not 0 < points <= _MOST_POINTS:
             raise InvalidArgument(f"points must be between 1 and {_MOST_POINTS}")
-        subjects = [await stories.find_subject(name) for name in call.texts("name")]
+        subjects = [await self._find_subject(name) for name in call.texts("name")]
         until_s = until_s or time.time()
         span_s = since_s if call.text("since") else until_s - 3600, until_s
         return call.reply_plain(await report_load(self.recorder, subjects, span_s, points))

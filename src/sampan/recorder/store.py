@@ -42,6 +42,7 @@ CREATE TABLE records (id INTEGER PRIMARY KEY, subject TEXT, time REAL, number IN
     container TEXT, name TEXT, body BLOB, log BLOB);
 CREATE INDEX facts_of_subject ON records (subject) WHERE number = 0;
 CREATE INDEX facts_of_kind ON records (kind, time) WHERE number = 0;
+CREATE INDEX logs ON records (container) WHERE log NOT NULL;
 CREATE TABLE subjects (id INTEGER PRIMARY KEY, name TEXT UNIQUE, first REAL, last REAL, image BLOB);
 CREATE TABLE samples (step, slot, subject, count, cpu, cpu_peak, memory, memory_peak, memory_limit,
     received, sent, PRIMARY KEY (step, slot, subject)) WITHOUT ROWID;

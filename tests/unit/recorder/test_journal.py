@@ -9,7 +9,7 @@ import pytest
 
 from sampan.errors import Unavailable
 from sampan.recorder import trimming
-from sampan.recorder.facts import add_fault
+from sampan.recorder.facts import Problem
 from sampan.recorder.journal import RecorderJournal
 from sampan.recorder.settings import parse_recording
 from sampan.recorder.store import RecorderStore
@@ -85,7 +85,7 @@ def test_deleted_log_lines_leave_no_trace(store):
 
 def test_the_open_problems_outlive_a_damaged_file(store):
     journal = RecorderJournal(store, SETTINGS)
-    state = {"web": add_fault(None, RecordedFact(Subject="web", Kind="oom", Time=1, What="did"))}
+    state = {"web": Problem(RecordedFact(Subject="web", Kind="oom", Time=1, What="did"), 1, 1)}
     journal.write(state)
     with pytest.raises(Unavailable), store.using():
         zlib.decompress(b"damaged")

@@ -67,17 +67,19 @@ def test_another_parts_problem_is_recorded_once_and_ends_only_when_it_says_so():
         ("started oom started recovered created started", 0, "oom"),
         ("started oom started recovered created started", 99, "started"),
         ("oom started recovered stopped", 0, "stopped"),
-        ("exited started exited started exited stopped over", 0, "crash-loop"),
+        ("exited stopped over", 0, "exited"),
         ("exited exited recovered exited", 0, "exited"),
         ("stopped updated started healthy", 0, "updated"),
     ],
 )
 def test_the_headline_is_the_last_fault_unless_that_is_history(kinds, oldest_s, chosen):
     told = [
-        fact("over", at_s, kind) if kind == "recovered" else fact(kind, at_s)
+        fact("over", at_s, kind, Problem=fact("oom", at_s - 2))
+        if kind == "recovered"
+        else fact(kind, at_s)
         for at_s, kind in enumerate(kinds.split())
     ]
-    assert choose_headline(told, oldest_s, 300).Kind == chosen
+    assert choose_headline(told, oldest_s).Kind == chosen
 
 
 @pytest.mark.parametrize("setting", [{"max": "1m"}, {"keep": "long"}, {"calm": "0"}, {"kep": "1h"}])

@@ -1,8 +1,8 @@
 """The advice on published ports that the host's firewall has no say in."""
 
 from sampan.daemon.core import Core
-from sampan.engine.events import Advice
 from sampan.network.ports import exposure
+from sampan.wire.recorder.records import Advice
 
 
 def advise_on_firewall(core: Core) -> None:

@@ -23,14 +23,16 @@ class RecordedFact(Wire, frozen=True, kw_only=True):
     Detail: str = ""
     Container: str = ""
     ContainerId: str = ""
-    Command: str = ""  # that helps, or that goes back
+    Command: str = ""  # that helps
     Since: float = 0.0
     Problem: "RecordedFact | None" = None  # that a fact of the kind `over` ends
     Log: int = 0
     Text: str = ""
 
 
-class Suggestion(Wire, frozen=True):
+class Advice(Wire, frozen=True):
+    """A sentence that is no problem, and the command that helps."""
+
     Text: str
     Command: str = ""
 
@@ -39,7 +41,7 @@ class EngineStatus(Wire, frozen=True, kw_only=True):
     """`Recent` has the last day's updates and ended problems; `LastBackup` is 0 for none."""
 
     Problems: list[RecordedFact]
-    Advice: list[Suggestion]
+    Advice: list[Advice]
     Recent: list[RecordedFact]
     Running: int
     Stopped: int
@@ -58,7 +60,7 @@ class SubjectStory(Wire, frozen=True, kw_only=True):
     Now: str = ""
     Facts: list[RecordedFact] = []
     Lines: list[str] = []
-    Advice: list[Suggestion] = []
+    Advice: list[Advice] = []
 
 
 class RunLine(Wire, frozen=True):

@@ -3,12 +3,11 @@
 import sys
 
 from sampan.cli.command import Exit
-from sampan.cli.commands.recorder.status import ask_recorder
+from sampan.cli.commands.recorder.status import ask_recorder, print_document
 from sampan.cli.commands.system.events import read_times
 from sampan.cli.context import Context
 from sampan.cli.flags import Flags
 from sampan.cli.hints import Any
-from sampan.cli.output import render_document
 from sampan.cli.terminal import get_size
 from sampan.lib.go.gotime import format_ns, parse_moment_ns, parse_ns
 from sampan.wire.recorder.wording import format_bytes, format_moment, format_span
@@ -57,9 +56,9 @@ def print_charts(context: Context, flags: Flags, names: list[str]) -> int:
     points = min(120, max(30, (get_size(1)[1] or 100) - _BESIDE_CHART))
     query = [*read_times(flags), ("points", str(points)), *(("name", name) for name in names)]
     report = ask_recorder(context, "GET", "load", query)
-    if text := flags.text("format"):
-        context.say(render_document(report, "{{json .}}" if text == "json" else text))
-    elif not report["Series"]:
+    if print_document(context, flags, report):
+        return 0
+    if not report["Series"]:
         context.say("No load was recorded in that time. A container's first sample takes a minute.")
     else:
         since, until = (

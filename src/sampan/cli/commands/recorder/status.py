@@ -4,6 +4,7 @@ import os
 import sys
 import textwrap
 import time
+from itertools import groupby
 
 from sampan.cli.command import Command, Exit
 from sampan.cli.commands.system.events import read_times
@@ -17,6 +18,8 @@ from sampan.wire.recorder.wording import format_bytes, format_moment, format_spa
 
 _RED, _GREEN, _YELLOW, _CYAN, _BOLD, _DIM = "31", "32", "33", "36", "1", "2"
 _SHOWN_RECENT, _SHOWN_FACTS = 8, 12
+_LOOP = ("exited", "oom", "start-failed", "restarted")
+_NO_RECORDER = "this engine has no recorder: it is Docker, or an older Sampan"
 _FORMAT = Flag("--format string", "Format output: json, or a Go template")
 
 
@@ -31,20 +34,16 @@ def ask_recorder(
         return (client.get if method == "GET" else client.delete)(path, query)
     except SampanError as error:
         if error.message.endswith("page not found"):
-            raise Exit(
-                1, "this engine has no recorder: it is Docker, or an older Sampan"
-            ) from error
+            raise Exit(1, _NO_RECORDER) from error
         raise
 
 
 def paint(text: str, colour: str) -> str:
-    is_on = (
-        sys.stdout.isatty() and not os.environ.get("NO_COLOR") and os.environ.get("TERM") != "dumb"
-    )
+    is_on = sys.stdout.isatty() and not os.environ.get("NO_COLOR")
     return f"\033[{colour}m{text}\033[0m" if is_on and text else text
 
 
-def _print_document(context: Context, flags: Flags, document: dict[str, Any]) -> bool:
+def print_document(context: Context, flags: Flags, document: dict[str, Any]) -> bool:
     if text := flags.text("format"):
         context.say(render_document(document, "{{json .}}" if text == "json" else text))
     return bool(text)
@@ -62,39 +61,26 @@ def _point(mark: str, text: str, command: str) -> str:
 
 
 def _list_problems(problems: list[dict[str, Any]]) -> str:
-    if not problems:
-        return paint("All is well.", _GREEN) + "\n"
-    text = paint(f"{len(problems)} problem{'s' * (len(problems) > 1)}", _RED) + "\n"
+    title = f"{len(problems)} problem{'s' * (len(problems) > 1)}"
+    text = f"{paint(title, _RED) if problems else paint('All is well.', _GREEN)}\n"
     for one in problems:
-        age = (
-            f" (open {format_moment(one['Since'], 'since')})"
-            if one["Time"] - one["Since"] > 60
-            else ""
-        )
+        age = f" (open {format_moment(one['Since'], 'since')})" * (one["Time"] > one["Since"] + 60)
         text += _point(paint("✗", _RED), _tell(one) + age, one["Command"])
     return text
 
 
 def _list_recent(recent: list[dict[str, Any]]) -> str:
-    text = ""
-    if len(recent) > _SHOWN_RECENT:
-        text = f"  … {len(recent) - _SHOWN_RECENT} earlier ones, which --format json has\n"
+    text = f"  … {len(recent) - _SHOWN_RECENT} earlier ones\n" * (len(recent) > _SHOWN_RECENT)
     for one in recent[-_SHOWN_RECENT:]:
-        if problem := one["Problem"]:
-            ending = f"; it {one['What']} {format_moment(one['Time'])}"
-            text += _point(
-                paint("✓", _GREEN),
-                _tell(problem) + ending,
-                "",
-            )
-        else:
-            text += _point(paint("↑", _GREEN), _tell(one), "")
+        problem, end = one["Problem"], f"; it {one['What']} {format_moment(one['Time'])}"
+        mark, sentence = ("✓", _tell(problem) + end) if problem else ("↑", _tell(one))
+        text += _point(paint(mark, _GREEN), sentence, "")
     return text and f"In the last 24 hours\n{text}"
 
 
 def run_status(context: Context, flags: Flags, _arguments: list[str]) -> int:
     status = ask_recorder(context, "GET", "status", [])
-    if not _print_document(context, flags, status):
+    if not print_document(context, flags, status):
         advice = [_point(paint("!", _YELLOW), x["Text"], x["Command"]) for x in status["Advice"]]
         last_s, free, size = status["LastBackup"], status["DiskFree"], status["DiskSize"]
         backup = f"{format_span(time.time() - last_s)} ago, {format_moment(last_s)}"
@@ -109,48 +95,40 @@ def run_status(context: Context, flags: Flags, _arguments: list[str]) -> int:
     return 1 if status["Problems"] else 0
 
 
-def _list_facts(subject: str, facts: list[dict[str, Any]], most: int) -> str:
-    """Return the timeline. Facts that repeat, as in a crash loop, are counted instead."""
-    rows: list[tuple[dict[str, Any], str] | int] = []
+def _list_facts(subject: str, facts: list[dict[str, Any]]) -> list[str]:
+    """Return the lines of the timeline, without the middle of a crash loop."""
     has_replicas = len({one["Container"] for one in facts} - {""}) > 1 and " " not in subject
-    said = [f"{x['Container'] * has_replicas} {x['What']}{x['Detail']}".strip() for x in facts]
-    keys = [(one["Kind"], one["Detail"].partition(",")[0]) for one in facts]
-    for at, fact in enumerate(facts):
-        is_repeated = keys[at] in keys[max(0, at - 3) : at] and keys[at] in keys[at + 1 : at + 4]
-        if is_repeated and rows and isinstance(rows[-1], int):
-            rows[-1] += 1
-        else:
-            rows.append(
-                1 if is_repeated and keys[at + 1] in keys[at + 2 : at + 5] else (fact, said[at])
-            )
-    text, day = "  … earlier facts: --since\n" if len(rows) > most else "", ""
-    for row in rows[-most:]:
-        if isinstance(row, int):
-            text += paint(f"{'':18}… {row} more of these", _DIM) + "\n"
-            continue
-        moment = time.localtime(row[0]["Time"])
-        before, day = day, f"{moment.tm_mday} {time.strftime('%b', moment)}"
-        stamp = f"{day * (day != before):>6} {time.strftime('%H:%M:%S', moment)}"
-        text += f" {paint(stamp, _DIM)}  {row[1]}\n"
-    return text
+    lines = []
+    for is_loop, group in groupby(facts, lambda one: one["Kind"] in _LOOP):
+        found = []
+        for one in group:
+            stamp = time.strftime("%e %b %H:%M:%S", time.localtime(one["Time"]))
+            name = f"{one['Container']} " if has_replicas else ""
+            found.append(f"  {paint(stamp, _DIM)}  {name}{one['What']}{one['Detail']}\n")
+        if is_loop and len(found) > 5:
+            found[2:-2] = [paint(f"{'':19}… {len(found) - 4} more exits and starts", _DIM) + "\n"]
+        lines += found
+    return lines
 
 
 def run_why(context: Context, flags: Flags, words: list[str]) -> None:
     times = read_times(flags)
     query = [("name", " ".join(words)), ("limit", "2000"), *times]
     story = ask_recorder(context, "GET", "history", query)
-    if _print_document(context, flags, story):
+    if print_document(context, flags, story):
         return
     headline, subject = story["Headline"], story["Subject"]
     nothing = f"Nothing is recorded about {subject}{' in that time' if times else ''}"
     first = f"{_tell(headline, story['Context']) if headline else nothing}.\n"
     lines = "".join(f"  {paint('│', _DIM)} {line}\n" for line in story["Lines"])
-    facts = _list_facts(subject, story["Facts"], 2000 if flags.text("since") else _SHOWN_FACTS)
+    facts = _list_facts(subject, story["Facts"])
+    if len(facts) > _SHOWN_FACTS and not flags.text("since"):
+        facts[:-_SHOWN_FACTS] = ["  … --since shows earlier facts\n"]
     width = max((len(one["Text"]) + 1 for one in story["Advice"]), default=0)
     parts = [
-        first + (story["Now"] and f"Now {story['Now']}.\n"),
+        first + (story["Now"] and f"Now: {story['Now']}\n"),
         lines and f"Its last log lines\n{lines}",
-        facts and f"What happened\n{facts}",
+        "".join(["What happened\n", *facts]) if facts else "",
         "".join(
             f"{x['Text'] + ':':{width}} {paint(x['Command'], _CYAN)}\n" for x in story["Advice"]
         ),

@@ -7,7 +7,7 @@ comes back from there (`logs.journal`).
 
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator, Iterator
-from contextlib import aclosing
+from contextlib import aclosing, suppress
 from pathlib import Path
 from typing import Any
 from urllib.parse import quote_plus
@@ -16,13 +16,14 @@ from msgspec import Struct
 
 from sampan.engine.containers.record import Container
 from sampan.engine.containers.verb import ContainerVerb
-from sampan.errors import InvalidArgument, Unsupported
+from sampan.errors import InvalidArgument, SampanError, Unsupported
 from sampan.logs import reader
 from sampan.logs.journal import JournalReader
 from sampan.logs.jsonfile import JsonLogRecord
 from sampan.wire.stdcopy import HEADER, Stream
 
 _CHUNK_BYTES = 80 << 10  # at least; a stalled client keeps two of them alive
+_LAST_S, _LINE_BYTES = 3.0, 2000
 STREAMS = {"stdout": Stream.STDOUT, "stderr": Stream.STDERR}
 
 
@@ -72,6 +73,21 @@ class LogReading(ContainerVerb, kw_only=True):
         async for batch in self._read_live(container, options):
             yield batch
 
+    async def read_last(self, container: Container, count: int) -> list[JsonLogRecord]:
+        """Return the last records of the container's present or last run, each cut to a sane
+        length; none if its log driver keeps nothing or takes too long.
+        """
+        found: list[JsonLogRecord] = []
+        state = container.state
+        wanted = LogSelection(
+            tail=count, since_ns=state.finished_ns if state.pid else state.started_ns
+        )
+        with suppress(SampanError, OSError):
+            async with asyncio.timeout(_LAST_S):
+                async for batch in self.records(container, wanted):
+                    found += map(_shorten, batch)
+        return found
+
     async def read(self, container: Container, options: LogSelection) -> AsyncIterator[bytes]:
         """Yield the container's log as clients get it; nothing if its driver keeps none."""
         render = _Renderer(options, tty=container.config.Tty)
@@ -111,6 +127,11 @@ class LogReading(ContainerVerb, kw_only=True):
             ended.set_result(None)
             return ended
         return asyncio.ensure_future(task.wait())
+
+
+def _shorten(found: JsonLogRecord) -> JsonLogRecord:
+    line = found.line if len(found.line) <= _LINE_BYTES else found.line[:_LINE_BYTES] + b"...\n"
+    return JsonLogRecord(line.decode(errors="replace"), found.stream, found.time)
 
 
 def _is_in_journal(container: Container) -> bool:

@@ -14,16 +14,15 @@ killed in between finds the end out again (`restore.py`). For an AutoRemove cont
 the removal itself is the commit: its exited state is shown but never written.
 """
 
-import asyncio
 import logging
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack
 from functools import partial
 
 from msgspec.structs import replace
 
 from sampan.engine.causes import ENGINE, caused_by
 from sampan.engine.containers import record
-from sampan.engine.containers.io.logs import LogReading, LogSelection
+from sampan.engine.containers.io.logs import LogReading
 from sampan.engine.containers.live import WaitOutcome
 from sampan.engine.containers.record import Container
 from sampan.engine.containers.run.eraser import Eraser
@@ -32,21 +31,18 @@ from sampan.engine.containers.run.restart_policy import Restarts
 from sampan.engine.containers.run.run_resources import RunResources, together
 from sampan.engine.containers.verb import ContainerVerb
 from sampan.engine.events import RunEnd
-from sampan.errors import SampanError
 from sampan.lib.concurrency.cleanup import run_shielded
 from sampan.lib.ids import ContainerId
 from sampan.lib.labels import TRASH
 from sampan.lib.log import fields
 from sampan.lib.spans import span
-from sampan.logs.jsonfile import JsonLogRecord
 from sampan.runtime.restart import RestartDecision
 from sampan.runtime.task import ContainerTask
 from sampan.runtime.task_spec import ExitStatus
 
 log = logging.getLogger(__name__)
 
-KEPT_LINES, _LINE_BYTES = 200, 2000
-_READ_S = 3.0
+KEPT_LINES = 200
 
 
 class ExitHandler(ContainerVerb, kw_only=True):
@@ -126,12 +122,7 @@ class ExitHandler(ContainerVerb, kw_only=True):
 
     async def _note_with_lines(self, container: Container, end: RunEnd) -> None:
         """Note the end with the run's last log lines, before a removal can take them."""
-        lines: list[JsonLogRecord] = []
-        wanted = LogSelection(tail=KEPT_LINES, since_ns=container.state.finished_ns)
-        with suppress(SampanError, OSError):  # its log driver keeps nothing, or takes too long
-            async with asyncio.timeout(_READ_S):
-                async for batch in self.logs.records(container, wanted):
-                    lines += map(_shorten, batch)
+        lines = await self.logs.read_last(container, KEPT_LINES)
         self.events.note_end(container, replace(end, lines=lines))
 
     def _publish_die(self, before: Container, after: Container, status: ExitStatus) -> None:
@@ -142,8 +133,3 @@ class ExitHandler(ContainerVerb, kw_only=True):
         if after.state.restarting or self.restarts.starts_again(after.id):
             attributes["restarting"] = "true"
         self.publish(after, "die", **attributes)
-
-
-def _shorten(found: JsonLogRecord) -> JsonLogRecord:
-    line = found.line if len(found.line) <= _LINE_BYTES else found.line[:_LINE_BYTES] + b"...\n"
-    return JsonLogRecord(line.decode(errors="replace"), found.stream, found.time)

@@ -1,0 +1,107 @@
+"""What the recorder costs with 100 containers, and how fast it answers from a full file."""
+
+import os
+import random
+import statistics
+import time
+from contextlib import closing
+from pathlib import Path
+
+from msgspec.structs import replace
+
+from bench.reliability.outcome import Outcome, check_log, watch_engine
+from sampan.engine.containers.record import RunState
+from sampan.engine.events import EventLog, RunEnd
+from sampan.logs.jsonfile import JsonLogRecord
+from sampan.recorder.journal import RecorderJournal
+from sampan.recorder.settings import parse_recording
+from sampan.recorder.store import STEPS_S, RecorderStore
+from sampan.runtime.task_spec import ExitStatus
+from unit.engine.containers.samples import container
+
+CONTAINERS, SERVICES, IDLE_S = 100, 500, 180
+ASKED = {
+    "`status`": ("status",),
+    "`why`, of a crash loop": ("why", "shop/s0"),
+    "`why`, of a removed container by its name": ("why", "shop-s7-1"),
+    "`logs --previous`": ("logs", "--previous", "shop/s0"),
+    "`stats --since 30d NAME`": ("stats", "--since", "30d", "shop/s7"),
+}
+
+
+def read_cpu_s(pid):
+    tasks = Path(f"/proc/{pid}/task").glob("*/schedstat")
+    return sum(int(one.read_text().split()[0]) for one in tasks) / 1e9
+
+
+def fill(path):
+    """Write a month of 500 services' load, and exits until old ones are pushed out."""
+    chance, now_s, events = random.Random(1), time.time(), EventLog()
+    with closing(RecorderStore(path)) as store:
+        journal = RecorderJournal(store, parse_recording({}))
+        ages_s = {
+            age for step, kept in STEPS_S.items() for age in range(0, min(kept, 30 * 86400), step)
+        }
+        for age_s in sorted(ages_s, reverse=True):
+            sample = [4, 900, 400, 800_000, 210_000, 262_144, 50_000, 90_000]
+            store.add_samples(now_s - age_s, {f"shop/s{n}": sample for n in range(SERVICES)})
+        journal.expire([])
+        for turn in range(12_000):
+            number = 0 if turn % 2 else turn // 2 % SERVICES
+            labels = {
+                "com.docker.compose.project": "shop",
+                "com.docker.compose.service": f"s{number}",
+            }
+            one = container(f"shop-s{number}-1", Labels=labels, state=RunState(pid=1))
+            one = replace(one, id=f"{number:064x}")
+            for action in ("start", "die"):
+                events.publish("container", action, one.id, {"labels": "x" * 700}, container=one)
+            lines = [
+                JsonLogRecord(f"{chance.random()} a line\n", time="2026-01-01T00:00:00Z")
+                for _ in range(100)
+            ]
+            events.note_end(one, RunEnd(ExitStatus(1, time.time_ns()), lines=lines))
+            if turn % 100 == 99:
+                for entry in journal.narrate([events.notes.popleft() for _ in range(300)]):
+                    journal.add(entry)
+                journal.write({})
+
+
+def time_ms(work):
+    def once():
+        begun = time.perf_counter()
+        work()
+        return 1000 * (time.perf_counter() - begun)
+
+    return statistics.median(once() for _ in range(9))
+
+
+def measure_recorder():
+    outcome = Outcome()
+    with watch_engine(outcome) as engine:
+        engine.stop()
+        fill(file := engine.home / "data/recorder.db")
+        engine.start()
+        for number in range(CONTAINERS):
+            engine.start_idle(f"idle-{number}")
+        time.sleep(20)
+        before_s = read_cpu_s(engine.process.pid)
+        time.sleep(IDLE_S)
+        share = 100 * (read_cpu_s(engine.process.pid) - before_s) / IDLE_S
+        outcome.figures[f"the whole idle daemon, {CONTAINERS} containers"] = (
+            f"{share:.2f} % of a core"
+        )
+        outcome.check(share < 0.5, "the recorder takes too much")
+        size = sum(map(os.path.getsize, file.parent.glob("recorder.db*")))
+        outcome.figures["the file and its log"] = f"{size / 1e6:.1f} MB"
+        outcome.check(size <= 50e6, "the file is too large")
+        for title, words in ASKED.items():
+            found_ms = time_ms(lambda words=words: engine.sampan(*words))
+            outcome.figures[title] = f"{found_ms:.0f} ms"
+            outcome.check(found_ms < 200, f"{title} is too slow")
+        for span in ("1h", "24h", "720h"):
+            path = f"/sampan/load?since={span}&points=24"
+            found_ms = time_ms(lambda path=path: engine.request("GET", path))
+            outcome.figures[f"24 points of {span} for all services"] = f"{found_ms:.0f} ms"
+        check_log(engine, outcome)
+    return outcome
