@@ -326,7 +326,10 @@ def deploys(night, name):
     night.compose(name, "1.1.0", IDLE, "up", "-d")
     night.compose(name, "1.2.0", IDLE, "up", "-d", "--rolling")
     said = night.why(f"{name}-web-1")
-    night.outcome.check(re.search(r"was updated at \S+ from 1.1.0 to 1.2.0", said), said)
+    night.outcome.check(
+        re.search(r"was updated at \S+ from 1.1.0 to 1.2.0", said),
+        night.sampan("why", f"{name}-web-1").stdout,
+    )
     night.compose(name, "1.2.0", IDLE, "down")
 
 

@@ -20,6 +20,8 @@ from sampan.runtime.task_spec import ExitStatus
 from unit.engine.containers.samples import container
 
 CONTAINERS, SERVICES, IDLE_S = 100, 500, 180
+SAMPLES = """INSERT INTO samples
+    SELECT ?, ?, id, 4, 900, 400, 800000, 210000, 262144, 50000, 90000 FROM subjects"""
 ASKED = {
     "`status`": ("status",),
     "`why`, of a crash loop": ("why", "shop/s0"),
@@ -39,15 +41,14 @@ def fill(path):
     chance, now_s, events = random.Random(1), time.time(), EventLog()
     with closing(RecorderStore(path)) as store:
         journal = RecorderJournal(store, parse_recording({}))
-        ages_s = {
-            age for step, kept in STEPS_S.items() for age in range(0, min(kept, 30 * 86400), step)
-        }
-        for age_s in sorted(ages_s, reverse=True):
-            sample = [4, 900, 400, 800_000, 210_000, 262_144, 50_000, 90_000]
-            store.add_samples(now_s - age_s, {f"shop/s{n}": sample for n in range(SERVICES)})
+        names = [f"shop/s{number}" for number in range(SERVICES)]
+        store.add_samples(now_s - 30 * 86400, dict.fromkeys(names, (1,) * 8))
+        for step, kept_s in STEPS_S.items():
+            for age_s in range(min(kept_s, 29 * 86400), 0, -step):
+                store.query(SAMPLES, step, int(now_s - age_s) // step)
         journal.expire([])
-        for turn in range(12_000):
-            number = 0 if turn % 2 else turn // 2 % SERVICES
+        for turn in range(6000):
+            number = 0 if turn % 2 else turn // 2 % 20
             labels = {
                 "com.docker.compose.project": "shop",
                 "com.docker.compose.service": f"s{number}",
@@ -56,9 +57,9 @@ def fill(path):
             one = replace(one, id=f"{number:064x}")
             for action in ("start", "die"):
                 events.publish("container", action, one.id, {"labels": "x" * 700}, container=one)
+            text = chance.randbytes(2500).hex()
             lines = [
-                JsonLogRecord(f"{chance.random()} a line\n", time="2026-01-01T00:00:00Z")
-                for _ in range(100)
+                JsonLogRecord(f"{text[at::50]}\n", time="2026-01-01T00:00:00Z") for at in range(50)
             ]
             events.note_end(one, RunEnd(ExitStatus(1, time.time_ns()), lines=lines))
             if turn % 100 == 99:

@@ -8,6 +8,7 @@ import time
 from collections import defaultdict
 from collections.abc import Sequence
 from contextlib import suppress
+from functools import partial
 
 from sampan.engine.backups.coverage import BackupCoverage, BackupStatus
 from sampan.errors import Unavailable
@@ -35,6 +36,7 @@ _POINTS = """SELECT name, ?1 + (slot * ?2 - ?1) / ?3 * ?3 AS time, sum(cpu) / su
     max(memory_limit) * 1024, sum(received) / sum(count), sum(sent) / sum(count)
     FROM samples JOIN subjects ON id = subject WHERE step = ?2
     AND slot IN (SELECT value FROM json_each(?4)) {} GROUP BY subject, time"""
+_FIRST = "SELECT min(slot) * ?1 FROM samples WHERE step = ?1"
 _OF_SOME = (
     "AND subject IN (SELECT id FROM subjects WHERE name IN (SELECT value FROM json_each(?5)))"
 )
@@ -127,7 +129,14 @@ async def report_load(
     """Return up to about that many points of the subjects' load; without subjects, of all."""
     now_s = time.time()
     since_s, until_s = max(span_s[0], now_s - recorder.settings.keep_s), min(span_s[1], now_s)
-    kept = [step for step, kept_s in STEPS_S.items() if now_s - kept_s <= since_s + step]
+    query = partial(recorder.workers.run, recorder.journal.store.query)
+    firsts = [(await query(_FIRST, step))[0][0] or now_s for step in STEPS_S]
+    # Slots are of use if they reach back to `since`, or as far as the longest ones do.
+    kept = [
+        step
+        for step, at in zip(STEPS_S, firsts, strict=True)
+        if at <= max(since_s, firsts[-1] + 3600)
+    ]
     wanted_s = max(60, (until_s - since_s) / points)
     slot_s = max([one for one in kept if one <= wanted_s] or kept[:1])
     step_s = slot_s * max(1, math.ceil(wanted_s / slot_s - 0.05))
@@ -136,7 +145,7 @@ async def report_load(
     slots = json.dumps(list(range(first_s // slot_s, int(until_s) // slot_s + 1)))
     values = first_s, slot_s, step_s, slots, *([json.dumps(subjects)] if subjects else [])
     statement = _POINTS.format(_OF_SOME if subjects else "")
-    rows = await recorder.workers.run(recorder.journal.store.query, statement, *values)
+    rows = await query(statement, *values)
     names = defaultdict[str, list[str]](list)
     for container in recorder.registry.list():
         names[find_subject(container)] += [] if container.succession else [container.name]

@@ -17,6 +17,7 @@ from sampan.recorder.store import STEPS_S, RecorderStore
 
 _SHORT_LIVED_S = 600
 _SAMPLE_BYTES = 40
+_EXPENDABLE = {60: 5, 600: 4, 3600: 1}  # the short slots give way before the month does
 _SIZE = "length(body) + coalesce(length(log), 0) + 200"  # with its row and its share of indexes
 _SIZES = f"""SELECT subject, size, coalesce(last - first, 0) < ?, image FROM
     (SELECT subject, sum({_SIZE}) AS size FROM records GROUP BY subject)
@@ -62,7 +63,7 @@ def _cut(connection: Connection, limit_bytes: int) -> bool:
     tiers = "SELECT count(*), step, min(slot), max(slot) FROM samples GROUP BY step"
     found = connection.execute(tiers).fetchall()
     if sum(row[0] for row in found) * _SAMPLE_BYTES > limit_bytes // 2:
-        _, step_s, first, last = max(found)
+        _, step_s, first, last = max(found, key=lambda row: row[0] * _EXPENDABLE[row[1]])
         statement = "DELETE FROM samples WHERE step = ? AND slot <= ?"
         return connection.execute(statement, (step_s, first + (last - first) // 4)).rowcount > 0
     subjects = json.dumps(_choose_subjects(connection))
