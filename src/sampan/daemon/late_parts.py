@@ -97,7 +97,7 @@ async def make_late_parts(
     await pauses.end_visible(results.folder / "paused.json")
     advise_on_firewall(core)
     domains = DomainWiring(core)
-    recorder = _start_recorder(core, parts, containers, histories, coverage)
+    recorder = _start_recorder(core, parts, containers, coverage)
     networks = LocalNetworks(
         service=parts.network, containers=core.containers, events=core.events, trash=core.trash
     )
@@ -137,11 +137,7 @@ async def make_late_parts(
 
 
 def _start_recorder(
-    core: Core,
-    parts: Mechanisms,
-    containers: ContainerWiring,
-    histories: ProjectHistories,
-    backups: BackupCoverage,
+    core: Core, parts: Mechanisms, containers: ContainerWiring, backups: BackupCoverage
 ) -> RecorderRouter:
     recorder = Recorder(
         **core.shared,
@@ -149,7 +145,7 @@ def _start_recorder(
         layout=parts.layout,
         logs=containers.lifecycle.logs,
         trash=core.trash,
-        histories=histories,
+        histories=containers.replacer.histories,
     )
     core.background.spawn(recorder.run(), what="recorder")
     return RecorderRouter(recorder=recorder, backups=backups)

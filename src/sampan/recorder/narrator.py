@@ -29,6 +29,7 @@ _STOP_NS = 3600 * NANOS  # after which a stop signal was ignored
 _SHORT_RUN_S = 10  # runs that end sooner, again and again, are a crash loop with any status
 _KILLED = 128 + signal.SIGKILL
 _ENDING_SIGNALS = {signal.SIGINT, signal.SIGQUIT, signal.SIGKILL, signal.SIGTERM}
+_NEW = " (the new container)"
 _NO_WISH = {HEALTH_CHECK, SHUTDOWN}
 _PLAIN = {
     "start": (facts.STARTED, "was started"),
@@ -155,15 +156,15 @@ class Narrator:
     def _tell_end(self, container: Container, end: RunEnd) -> _Told:
         code, now_ns, sent = end.status.code, end.status.exited_ns, self._signals.get(container.id)
         number = int(sent.attributes["signal"]) if sent else 0
+        is_new = container.succession and container.succession.role != RETIRED
         age_ns = now_ns - sent.time_ns if sent else 0
         is_signalled = age_ns < _SOON_NS and (
             number in _ENDING_SIGNALS or (number and code == 128 + number)
         )
         if is_signalled or (end.is_asked and age_ns < _STOP_NS):
             by = f" by {clean(sent.cause.describe())}" if sent else " on request"
-            if container.succession:
-                by += f" (the {'old' if container.succession.role == RETIRED else 'new'} container)"
-            return facts.STOPPED, "was killed" if number == signal.SIGKILL else "was stopped", by
+            what = "was killed" if number == signal.SIGKILL else "was stopped"
+            return (facts.TRIAL, what, by + _NEW) if is_new else (facts.STOPPED, what, by)
         if not end.is_seen:
             decision = decide_at_daemon_start(
                 container.host.RestartPolicy,
@@ -175,8 +176,8 @@ class Narrator:
             detail = ": it had ended without a record, as when the machine goes down"
             return facts.OTHER if decision.restart else facts.EXITED, "was found down", detail
         kind, what, detail = _tell_exit(container, end)
-        if container.succession and kind != facts.FINISHED:
-            return facts.TRIAL, what, f"{detail} (the new container)"
+        if container.succession:
+            return facts.TRIAL, what, detail + (_NEW if is_new else " (the old container)")
         return kind, what, detail
 
     def _tell_other(self, event: EngineEvent) -> RecordedFact | None:

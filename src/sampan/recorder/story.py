@@ -16,7 +16,7 @@ from msgspec.structs import replace
 from sampan.engine.containers.io.logs import LogReading
 from sampan.engine.containers.record import Container
 from sampan.engine.containers.views.parts import format_status
-from sampan.engine.replacement.history import ProjectHistories
+from sampan.engine.replacement.history import ProjectHistories, name_history
 from sampan.engine.trash.store import Trash
 from sampan.errors import InvalidArgument, NotFound, Unavailable
 from sampan.lib.go.gotime import NANOS, now_ns
@@ -159,8 +159,9 @@ class Stories(Collaborator):
             yield Advice("See", headline.Command)
         project, _, service = subject.rpartition("/")
         updates = [one.Time for one in told if one.Kind == facts.UPDATED]
-        for change in self.histories.list_changes(project or f"/{subject}")[-1:] if updates else ():
-            if 0 <= updates[-1] - change.Time < 3600 and updates[-1] <= headline.Time:
+        if updates and members and updates[-1] <= headline.Time:
+            changes = self.histories.list_changes(name_history(members[0]))
+            if changes and 0 <= updates[-1] - changes[-1].Time < 3600:  # so it is that update
                 verb = f"compose -p {project} rollback" if project else "updates rollback"
                 yield Advice("Undo the last update", make_command(verb, service))
         if len(members) == 1 and not members[0].state.running and story.Now:
@@ -209,13 +210,19 @@ def _is_sequel(done: RecordedFact | None, fact: RecordedFact) -> bool:
     """Tell whether a fact merely completes an update: the new start, the old container's end."""
     if done is None or done.Kind != facts.UPDATED or fact.Time - done.Time > 600:
         return False
-    return fact.Kind == facts.STARTED or fact.ContainerId != done.ContainerId
+    is_other = fact.ContainerId != done.ContainerId
+    return fact.Kind == facts.STARTED or (is_other and fact.Kind in {*ENDINGS, facts.CREATED})
 
 
 def _drop_repetitions(told: Sequence[RecordedFact]) -> list[RecordedFact]:
-    """Leave out the facts that another says again, in more words; their logs stay."""
+    """Leave out the facts that another says again, in more words; mark replaced containers."""
     kept: list[RecordedFact] = []
+    newest: dict[str, str] = {}  # the id of the last container of each name
     for fact in told:
+        if fact.Kind in {facts.CREATED, facts.UPDATED}:
+            newest[fact.Container] = fact.ContainerId
+        elif fact.Kind in ENDINGS and newest.get(fact.Container) not in {None, fact.ContainerId}:
+            fact = replace(fact, Detail=f"{fact.Detail} (the old container)")  # noqa: PLW2901
         last = kept[-1] if kept else fact
         is_near = last.ContainerId == fact.ContainerId and fact.Time - last.Time < 30
         if is_near and last.Kind in _RETOLD.get(fact.Kind, ()):

@@ -41,7 +41,6 @@ def read_problems(engine):
 def test_each_fault_gives_one_alert_and_ordinary_work_none(night):
     slow = {nights.failed_backup, nights.backup_and_test, nights.full_disk}
     slow |= {
-        nights.broken_deploy,
         nights.broken_automatic_update,
         nights.hungry_automatic_update,
         nights.automatic_update,

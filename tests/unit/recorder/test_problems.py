@@ -69,6 +69,7 @@ def test_another_parts_problem_is_recorded_once_and_ends_only_when_it_says_so():
         ("oom started recovered stopped", 0, "stopped"),
         ("exited stopped over", 0, "exited"),
         ("exited exited recovered exited", 0, "exited"),
+        ("updated stopped updated", 0, "updated"),
         ("stopped updated started healthy", 0, "updated"),
     ],
 )
