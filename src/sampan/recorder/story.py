@@ -222,7 +222,7 @@ def _drop_repetitions(told: Sequence[RecordedFact]) -> list[RecordedFact]:
         if fact.Kind in {facts.CREATED, facts.UPDATED}:
             newest[fact.Container] = fact.ContainerId
         elif fact.Kind in ENDINGS and newest.get(fact.Container) not in {None, fact.ContainerId}:
-            fact = replace(fact, Detail=f"{fact.Detail} (the old container)")  # noqa: PLW2901
+            fact = replace(fact, Detail=f"{fact.Detail} (the old container)")
         last = kept[-1] if kept else fact
         is_near = last.ContainerId == fact.ContainerId and fact.Time - last.Time < 30
         if is_near and last.Kind in _RETOLD.get(fact.Kind, ()):
