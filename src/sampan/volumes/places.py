@@ -57,7 +57,7 @@ class DataPlace(Struct, frozen=True):
         """Return why no snapshot can be taken; "" if one can."""
         volumes = self.store.mountpoint("").parent.resolve()
         if self.is_remote:
-            return "it lies outside the engine's directory"
+            return "it lies on a file server, or on a disk that doesn't answer"
         if not self.is_volume and (str(self.path) in _OF_HOST or self.overlaps(volumes)):
             return "the host writes there too"
         is_cloned = can_clone(self.path if self.path.is_dir() else self.path.parent, volumes)

@@ -19,6 +19,7 @@ from bench.reliability.updates import (
     talk,
     update_under_load,
 )
+from integration.harness import read_page
 from sampan.engine.replacement import drain
 
 DYING = """import os, runpy, sampan.compose.api
@@ -208,11 +209,31 @@ def test_a_first_start_of_a_broken_image_fails(make_site):
     site = make_site()
     site.release("crash")
     site.file.write_text(site.file.read_text().replace("200ms", "1m"))
-    failed = site.compose("up", "-d", "web", check=False)
-    assert failed.returncode == 1
+    for _ in range(2):  # it is created, then only started
+        failed = site.compose("up", "-d", "web", check=False)
+        assert failed.returncode == 1
     assert "site-web-1 exited with status 1; its last log lines:\n  no database" in failed.stderr
     write_sleeper(site, "command: 'true'")  # one that has done its work
     site.compose("up", "-d", "--rolling")
+
+
+def test_a_slow_client_gets_the_end_of_an_answer_that_its_server_has_closed(make_site):
+    site = make_site()
+    serve = "head -c 300000 /dev/zero >/big; exec httpd -f"
+    ports = f"ports: ['127.0.0.1::80'], stop_signal: KILL, command: [sh, -c, '{serve}']"
+    write_sleeper(site, ports)
+    site.compose("up", "-d")
+    port = site.find_port("web")
+    read_page(f"127.0.0.1:{port}/big?")
+    with closing(connect(port)) as slow:
+        slow.request("GET", "/big")
+        answer = slow.getresponse()
+        write_sleeper(site, f"{ports}, environment: [A=1]")
+        with site.spawn("up", "-d") as client:
+            next((line for line in client.stderr if b"Switched" in line), None)
+            time.sleep(1)
+            assert len(answer.read()) == 300000
+            assert client.wait(60) == 0
 
 
 def test_a_session_keeps_its_time_and_its_server_gets_no_signal(make_site):

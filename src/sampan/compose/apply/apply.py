@@ -102,13 +102,14 @@ class Apply:
                 raise self._failed_update
 
     def check_new(self, *, rolling: bool) -> None:
-        """Wait until the rolled services' containers that replaced no running one are ready."""
-        known = {one.id for one in self._observed.containers} | self._rolled
+        """Wait until the rolled services' containers that were merely started are ready."""
+        known = {one.id for one in self._observed.containers if one.running} | self._rolled
         checks = [
             partial(self._api.await_ready, one.id)
             for name, members in self.containers.members().items()
             for one in members
             if one.id not in known
+            and name in self._project.services
             and is_rolled(self._project, self._project.services[name], by_default=rolling)
         ]
         gather(checks)

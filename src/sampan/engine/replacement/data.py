@@ -12,7 +12,7 @@ from contextlib import AbstractAsyncContextManager, suppress
 from functools import partial
 from pathlib import Path
 
-from sampan.engine.containers.record import Container
+from sampan.engine.containers.record import Container, MountPoint
 from sampan.engine.containers.run.dependencies import map_dependencies
 from sampan.engine.containers.verb import ContainerVerb
 from sampan.engine.replacement.policy import read_policy
@@ -28,6 +28,7 @@ from sampan.volumes.store import VolumeStore
 
 log = logging.getLogger(__name__)
 
+ANSWER_S = 2.0  # for another container's disk, before its path is taken as written
 SWEEP_S = 3600.0
 MAY_BE_CHANGED = "may have been changed"
 Stillness = AbstractAsyncContextManager[object]  # in which nobody writes
@@ -37,14 +38,26 @@ class UpdateData(ContainerVerb, kw_only=True):
     store: VolumeStore
 
     async def list_places(
-        self, containers: Iterable[Container], *, writable: bool = True
+        self,
+        containers: Iterable[Container],
+        *,
+        writable: bool = True,
+        limit_s: float | None = None,
     ) -> list[DataPlace]:
         """Return the volumes and bind mounts that the containers may write, or that they mount."""
         points = [one for each in containers for one in each.mounts if one.rw or not writable]
-        found = await self.workers.run(
-            lambda: [find_place(self.store, one.name, one.source) for one in points]
-        )
+        found = [await self._find_place(one, limit_s) for one in points]
         return list({one.name: one for one in found if one}.values())
+
+    async def _find_place(self, point: MountPoint, limit_s: float | None) -> DataPlace | None:
+        """Look a mount up; one on a disk that fails or doesn't answer counts as remote."""
+        looking = asyncio.ensure_future(
+            self.workers.run(find_place, self.store, point.name, point.source)
+        )
+        with suppress(OSError):  # TimeoutError too
+            async with asyncio.timeout(limit_s):
+                return await asyncio.shield(looking)
+        return DataPlace(point.name or point.source, Path(point.source), self.store, is_remote=True)
 
     async def list_users(
         self, place: DataPlace, *, writable: bool = True, since_ns: int = 0
@@ -59,7 +72,7 @@ class UpdateData(ContainerVerb, kw_only=True):
                 or one.id in self.live.starts
                 or (since_ns and one.state.finished_ns > since_ns)
             )
-            for theirs in [await self.list_places([one], writable=writable)]
+            for theirs in [await self.list_places([one], writable=writable, limit_s=ANSWER_S)]
             if any(place.overlaps(other.path) for other in theirs)
         ]
 
@@ -173,7 +186,11 @@ class UpdateData(ContainerVerb, kw_only=True):
                         f"{place.name} was set back, and what it replaced is kept as {where}"
                     )
             except (Conflict, NotFound, OSError) as error:
-                why = SystemFailed(error).message if isinstance(error, OSError) else error.message
+                why = str(error)
+                if isinstance(error, OSError):
+                    why = (
+                        f"the way back to the snapshot {name} failed: {SystemFailed(error).message}"
+                    )
                 said += [f"{place.name} {MAY_BE_CHANGED} ({why})"] * bool(new.state.started_ns)
         needed = await self.list_places(self.list_needed([new]))
         if new.state.started_ns and (names := [one.name for one in needed if one not in places]):

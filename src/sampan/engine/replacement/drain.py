@@ -37,6 +37,7 @@ class ConnectionWatch(AbstractContextManager["ConnectionWatch"]):
     def __init__(self, sandbox: Path, ports: frozenset[int], *, has_followers: bool) -> None:
         self._sandbox, self._ports = sandbox, ports
         self._expected_until = time.monotonic() + FOLLOW_S * bool(has_followers and ports)
+        self._calm_until = time.monotonic() + 2 * FOLLOW_S  # a moment without a request may come
         self._asked: dict[int, float] = {}  # when a client's port last sent an HTTP request
         self._first: dict[bytes, TcpConnection] = {}
         self.open: list[TcpConnection] = []
@@ -56,7 +57,7 @@ class ConnectionWatch(AbstractContextManager["ConnectionWatch"]):
                 if interface != "lo":
                     self._read_packet(packet)
         with enter_netns_at(self._sandbox):
-            found = list_established()
+            found = list_established(unsettled=True)
         self.open = [
             one for one in found if one.local_port in self._ports and not one.remote.is_loopback
         ]
@@ -84,6 +85,13 @@ class ConnectionWatch(AbstractContextManager["ConnectionWatch"]):
 
     def may_signal(self) -> bool:
         """Return whether the container can get its stop signal now."""
-        return time.monotonic() > self._expected_until and all(
-            self._asked and one.has_talked_since(self._first[one.id]) for one in self.list_busy()
+        now = time.monotonic()
+        is_calm = now > self._calm_until or all(one.silent_s for one in self.open)
+        return (
+            now > self._expected_until
+            and is_calm
+            and all(
+                self._asked and one.has_talked_since(self._first[one.id])
+                for one in self.list_busy()
+            )
         )

@@ -235,7 +235,15 @@ class Replacer(ContainerVerb, kw_only=True):
         heir = self.registry.get(old.part.other)
         left_s = (old.part.until_ns - gotime.now_ns()) / gotime.NANOS
         until = time.monotonic() + min(left_s, read_policy(heir.own_labels).drain_s)
-        with await self.watch.watch_connections(old) as seen:
+        try:
+            seen = await self.watch.watch_connections(old)
+        except OSError as error:  # it has just ended, or the kernel has no packet sockets
+            log.info(fields("update.connections_not_watched", id=old.id, why=error))
+            await self.live.starts.until(
+                lambda: old.id not in self.live.tasks, until - time.monotonic()
+            )
+            return
+        with seen:
             await self.watch.await_drained(old, seen, until, seen.may_signal)
             if seen.open and time.monotonic() < until and self.registry.get(old.id).state.pid:
                 await options.listener("stopping", old, "")
@@ -255,7 +263,7 @@ class Replacer(ContainerVerb, kw_only=True):
                     await self.registry.update(parent.id, partial(_relink, old=old.id, new=heir.id))
             await self.starter.bundles.refresh_parents(heir)
         if old.state.pid:
-            with suppress(NotFound, NotModified, Conflict, FileNotFoundError):  # it has ended
+            with suppress(NotFound, NotModified, Conflict, OSError):  # it has ended
                 await self._drain(old, options)
         await self._stop(self.registry.find(old.id) or old, options)
         with suppress(NotFound, RemovalInProgress):

@@ -13,6 +13,7 @@ from msgspec.structs import replace
 
 from sampan.engine.containers.io.logs import LogReading, LogSelection
 from sampan.engine.containers.record import AFTER, UNDONE, Container
+from sampan.engine.containers.registry import NoSuchContainer
 from sampan.engine.containers.run.remove import RemovalInProgress, Remover
 from sampan.engine.containers.run.stop import Stopper
 from sampan.engine.containers.verb import ContainerVerb
@@ -115,7 +116,7 @@ class UpdateUndo(ContainerVerb, kw_only=True):
             if not new.part.called_off and (old.state.manually_stopped or not old.state.pid):
                 await self.stopper.restart(old.id)
             await self.watch.await_ready(self.registry.get(old.id), new)
-        except (UpdateCalledOff, NotFound):
+        except (UpdateCalledOff, NoSuchContainer):
             if (
                 (last := self.registry.find(new.id))
                 and last.succession

@@ -20,6 +20,7 @@ from sampan.linux.net.rtmessages import ACK, DUMP, NetlinkError, Request, attrib
 _NETLINK_SOCK_DIAG = 4
 _BY_FAMILY, _DESTROY = 20, 21
 _ESTABLISHED = 1
+_UNSETTLED = sum(1 << state for state in (3, 4, 8, 9))  # SYN_RECV, FIN_WAIT1, CLOSE_WAIT, LAST_ACK
 _RETRANSMISSION = 1  # which timer runs
 _ANY_STATE = 0xFFFFFFFF
 _REQUEST = struct.Struct("=BBBxI")  # family, protocol, extensions, states; a socket's id follows
@@ -52,13 +53,19 @@ class TcpConnection(Struct, frozen=True):
         return self.sent_bytes > earlier.sent_bytes and self.received_bytes > earlier.received_bytes
 
 
-def list_established(*, local_port: int = 0, remote_port: int = 0) -> list[TcpConnection]:
-    """Return the established connections with these ports (0: any). Raises NetlinkError."""
+def list_established(
+    *, local_port: int = 0, remote_port: int = 0, unsettled: bool = False
+) -> list[TcpConnection]:
+    """Return the established connections with these ports (0: any). Raises NetlinkError.
+
+    `unsettled` adds those in a handshake, and the half-closed ones that may have more to send.
+    """
+    states = 1 << _ESTABLISHED | _UNSETTLED * unsettled
     id_ = _PORTS.pack(local_port, remote_port).ljust(_ID_BYTES, b"\0")
     found: list[TcpConnection] = []
     with Netlink(_NETLINK_SOCK_DIAG) as netlink:
         for family in (socket.AF_INET, socket.AF_INET6):
-            wanted = _REQUEST.pack(family, socket.IPPROTO_TCP, _INFO, 1 << _ESTABLISHED) + id_
+            wanted = _REQUEST.pack(family, socket.IPPROTO_TCP, _INFO, states) + id_
             found += map(_parse_connection, netlink.ask(Request(_BY_FAMILY, DUMP, wanted)))
     return found
 

@@ -4,24 +4,27 @@ Networks come first, then secrets and configs, then the services that refer to t
 networks are kept.
 """
 
+from functools import partial
+
 from sampan.cli.command import Command, Exit
 from sampan.cli.commands.services.verbs import KEPT_LOGIN, post_spec, post_update, service_path
-from sampan.cli.commands.stacks.dry_run import show_plan
 from sampan.cli.commands.stacks.files import FILES, load_stack
-from sampan.cli.commands.stacks.objects import (
+from sampan.cli.context import Context
+from sampan.cli.flags import Flag, Flags
+from sampan.cli.serviceflags.references import make_auth_headers, pin_image
+from sampan.client.exchange import quote
+from sampan.compose.model.model import Project
+from sampan.compose.stack.objects import (
     list_missing_networks,
     list_unwanted_services,
+    make_network_body,
     pair_files,
     pair_services,
 )
-from sampan.cli.context import Context
-from sampan.cli.flags import Flag, Flags
-from sampan.cli.hints import Document
-from sampan.client.exchange import quote
-from sampan.compose.model.model import ComposeNetwork, Project
-from sampan.compose.stack.container import add_stack_label
+from sampan.compose.stack.plan import KEEP, plan_stack
 
 POLICIES = ("always", "changed", "never")
+CHANGES_STATUS = 2
 
 
 def _check_stack_name(name: str) -> None:
@@ -43,7 +46,11 @@ def run_stack_deploy(context: Context, flags: Flags, words: list[str]) -> int:
             "to connect this node to swarm and try again",
         )
     if flags.on("dry-run"):
-        return show_plan(context, flags, project)
+        pin, prune = partial(pin_image, context), flags.on("prune")
+        lines = list(plan_stack(context.client, project, policy, pin, prune=prune))
+        for act, kind, subject, reason in lines:
+            context.say(f"{act:<8} {kind:<9} {subject}: {reason}")
+        return CHANGES_STATUS if any(line[0] != KEEP for line in lines) else 0
     if flags.on("prune"):
         _prune(context, project)
     _make_networks(context, project)
@@ -60,43 +67,21 @@ def run_stack_deploy(context: Context, flags: Flags, words: list[str]) -> int:
 
 def _prune(context: Context, project: Project) -> None:
     """Remove the stack's services that its Compose files no longer name."""
-    for service in list_unwanted_services(context, project):
+    for service in list_unwanted_services(context.client, project):
         context.say(f"Removing service {service['Spec']['Name']}")
         context.client.delete(service_path(service["ID"]))
 
 
 def _make_networks(context: Context, project: Project) -> None:
     """Create the stack's networks that don't exist yet."""
-    for name, network in list_missing_networks(context, project).items():
+    for name, network in list_missing_networks(context.client, project).items():
         context.say(f"Creating network {name}")
-        context.client.post("/networks/create", body=_make_network_body(project, network, name))
-
-
-def _make_network_body(project: Project, network: ComposeNetwork, name: str) -> Document:
-    body: Document = {
-        "Name": name,
-        "Driver": network.driver or "overlay",
-        "Labels": add_stack_label(project, network.labels),
-        "Options": dict(network.driver_opts) or None,
-        "Internal": network.internal,
-        "Attachable": network.attachable,
-    }
-    if network.enable_ipv6 is not None:
-        body["EnableIPv6"] = network.enable_ipv6
-    if network.ipam.driver or network.ipam.config:
-        body["IPAM"] = {
-            "Driver": network.ipam.driver,
-            "Config": [
-                {"Subnet": pool.subnet, "Gateway": pool.gateway, "IPRange": pool.ip_range}
-                for pool in network.ipam.config
-            ],
-        }
-    return body
+        context.client.post("/networks/create", body=make_network_body(project, network, name))
 
 
 def _make_files(context: Context, project: Project, kind: str) -> None:
     """Create or update the stack's secrets or configs, as `kind` says."""
-    for body, found in pair_files(context, project, kind):
+    for body, found in pair_files(context.client, project, kind):
         if found is None:
             context.say(f"Creating {kind} {body['Name']}")
             context.client.post(f"/{kind}s/create", body=body)
@@ -107,8 +92,6 @@ def _make_files(context: Context, project: Project, kind: str) -> None:
 
 def _make_services(context: Context, flags: Flags, project: Project, policy: str) -> list[str]:
     """Create or update the stack's services, and return their ids."""
-    from sampan.cli.serviceflags.references import make_auth_headers
-
     identifiers: dict[tuple[str, str], str] = {}
 
     def identify(kind: str, name: str) -> str:
@@ -118,7 +101,9 @@ def _make_services(context: Context, flags: Flags, project: Project, policy: str
         return identifiers[key]
 
     changed = []
-    for spec, held, note in pair_services(context, project, policy, identify):
+    for spec, held, note in pair_services(
+        context.client, project, policy, identify, partial(pin_image, context)
+    ):
         headers = make_auth_headers(context, spec, send=flags.on("with-registry-auth"))
         if held is None:
             context.say(f"Creating service {spec['Name']}")

@@ -3,7 +3,6 @@
 from sampan.cli.command import Command, Exit
 from sampan.cli.commands.services.listing import LIST_FLAGS, show_services
 from sampan.cli.commands.services.ps import TASK_FLAGS, list_tasks, show_tasks
-from sampan.cli.commands.stacks.objects import list_stack_objects
 from sampan.cli.context import Context
 from sampan.cli.flags import Flag, Flags
 from sampan.cli.hints import Any
@@ -11,6 +10,7 @@ from sampan.cli.human import make_natural_key
 from sampan.cli.output import Listing
 from sampan.client.api import encode_filters
 from sampan.compose.stack.container import NAMESPACE
+from sampan.compose.stack.objects import list_stack_objects
 
 
 def run_stack_ls(context: Context, flags: Flags, _words: list[str]) -> None:
@@ -42,7 +42,7 @@ def run_stack_ps(context: Context, flags: Flags, words: list[str]) -> None:
 
 
 def run_stack_services(context: Context, flags: Flags, words: list[str]) -> None:
-    if list_stack_objects(context, "services", words[0]):
+    if list_stack_objects(context.client, "services", words[0]):
         show_services(context, flags, _add_stack_filter(flags, words[0]))
     else:
         context.err(f"Nothing found in stack: {words[0]}\n")

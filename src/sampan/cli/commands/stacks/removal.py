@@ -3,13 +3,13 @@
 import time
 
 from sampan.cli.command import Command
-from sampan.cli.commands.stacks.objects import list_stack_objects
 from sampan.cli.context import Context
 from sampan.cli.flags import Flag, Flags
 from sampan.cli.hints import Any
 from sampan.client.api import encode_filters
 from sampan.client.exchange import quote
 from sampan.compose.stack.container import NAMESPACE
+from sampan.compose.stack.objects import list_stack_objects
 from sampan.errors import SampanError
 
 KINDS = ("services", "secrets", "configs", "networks")
@@ -20,7 +20,7 @@ ENDED = frozenset({"complete", "shutdown", "failed", "rejected", "remove", "orph
 def run_stack_rm(context: Context, flags: Flags, names: list[str]) -> int:
     status = 0
     for name in names:
-        found = {kind: list_stack_objects(context, kind, name) for kind in KINDS}
+        found = {kind: list_stack_objects(context.client, kind, name) for kind in KINDS}
         if not any(found.values()):
             context.err(f"Nothing found in stack: {name}\n")
             continue

@@ -1,20 +1,21 @@
 """`stack deploy --dry-run`: what a deployment would do, and why. Nothing is changed."""
 
-from sampan.cli.commands.stacks.objects import (
+from collections.abc import Iterator
+
+from sampan.client.api import Client
+from sampan.client.errors import EngineError
+from sampan.client.exchange import quote
+from sampan.compose.api import Json
+from sampan.compose.model.model import Project
+from sampan.compose.stack.differences import list_differences, must_replace_tasks
+from sampan.compose.stack.objects import (
+    PinImage,
     list_missing_networks,
     list_unwanted_services,
     pair_files,
     pair_services,
 )
-from sampan.cli.context import Context
-from sampan.cli.flags import Flags
-from sampan.cli.hints import Document, Iterator
-from sampan.client.errors import EngineError
-from sampan.client.exchange import quote
-from sampan.compose.model.model import Project
-from sampan.compose.stack.differences import list_differences, must_replace_tasks
 
-CHANGES_STATUS = 2
 KEEP = "keep"
 ON_UPDATE = "org.sampan.on-update"  # this label allows new content in a secret or config
 NEW = "it doesn't exist"
@@ -23,36 +24,30 @@ SAME = "nothing changed"
 Line = tuple[str, str, str, str]  # what is done, to what kind, its name, why
 
 
-def show_plan(context: Context, flags: Flags, project: Project) -> int:
-    """Print what a deployment would do; return 0 if nothing would change, else 2."""
-    lines = list(_plan(context, flags, project))
-    for act, kind, name, reason in lines:
-        context.say(f"{act:<8} {kind:<9} {name}: {reason}")
-    return CHANGES_STATUS if any(line[0] != KEEP for line in lines) else 0
-
-
-def _plan(context: Context, flags: Flags, project: Project) -> Iterator[Line]:
+def plan_stack(
+    client: Client, project: Project, policy: str, pin_image: PinImage, *, prune: bool
+) -> Iterator[Line]:
     """Yield (action, kind, name, reason) for each object of a stack's deployment."""
-    for service in list_unwanted_services(context, project):
+    for service in list_unwanted_services(client, project):
         reason = "the files don't name it any more"
-        if flags.on("prune"):
+        if prune:
             yield "remove", "service", service["Spec"]["Name"], reason
         else:
             yield KEEP, "service", service["Spec"]["Name"], f"{reason}; --prune removes it"
-    for name in list_missing_networks(context, project):
+    for name in list_missing_networks(client, project):
         yield "create", "network", name, NEW
     for kind in ("secret", "config"):
-        for body, found in pair_files(context, project, kind):
-            yield _plan_file(context, kind, body, found)
-    yield from _plan_services(context, flags, project)
+        for body, found in pair_files(client, project, kind):
+            yield _plan_file(client, kind, body, found)
+    yield from _plan_services(client, project, policy, pin_image)
 
 
-def _plan_file(context: Context, kind: str, body: Document, found: Document | None) -> Line:
+def _plan_file(client: Client, kind: str, body: Json, found: Json | None) -> Line:
     """Decide whether a secret or config is created, updated or kept, with the reason."""
     name = body["Name"]
     if found is None:
         return "create", kind, name, NEW
-    if _has_other_content(context, kind, body, found):
+    if _has_other_content(client, kind, body, found):
         why = "" if ON_UPDATE in body["Labels"] else f"; that needs {ON_UPDATE}"
         return "update", kind, name, f"its content changed{why}"
     if (found["Spec"].get("Labels") or {}) != body["Labels"]:
@@ -60,7 +55,7 @@ def _plan_file(context: Context, kind: str, body: Document, found: Document | No
     return KEEP, kind, name, SAME
 
 
-def _has_other_content(context: Context, kind: str, body: Document, found: Document) -> bool:
+def _has_other_content(client: Client, kind: str, body: Json, found: Json) -> bool:
     """Return whether a config or secret in the swarm differs from the one in `body`.
 
     Secrets can't be read. So an update from version 0 is sent, which always fails: with 400 if the
@@ -70,21 +65,22 @@ def _has_other_content(context: Context, kind: str, body: Document, found: Docum
         return bool(found["Spec"].get("Data") != body["Data"])
     unlabelled = {**body, "Labels": {}}
     try:
-        context.client.post(f"/secrets/{found['ID']}/update", [("version", "0")], unlabelled)
+        client.post(f"/secrets/{found['ID']}/update", [("version", "0")], unlabelled)
     except EngineError as error:
         return error.status == 400
     return False
 
 
-def _plan_services(context: Context, flags: Flags, project: Project) -> Iterator[Line]:
+def _plan_services(
+    client: Client, project: Project, policy: str, pin_image: PinImage
+) -> Iterator[Line]:
     """Yield whether each service of the stack is created, updated or kept, and why."""
 
     def identify(kind: str, name: str) -> str:
         """Return a secret's or config's id, or "" if it is yet to be created."""
-        return str((context.client.find(f"/{kind}s/{quote(name)}") or {}).get("ID", ""))
+        return str((client.find(f"/{kind}s/{quote(name)}") or {}).get("ID", ""))
 
-    policy = flags.text("resolve-image")
-    for spec, held, _ in pair_services(context, project, policy, identify):
+    for spec, held, _ in pair_services(client, project, policy, identify, pin_image):
         if held is None:
             yield "create", "service", spec["Name"], NEW
             continue

@@ -1,86 +1,105 @@
 """The objects that a stack's files ask for, each beside the one that the swarm has."""
 
 import base64
+from collections.abc import Callable, Iterator
 from pathlib import Path
 
-from sampan.cli.command import Exit
-from sampan.cli.context import Context
-from sampan.cli.hints import Callable, Document, Iterator
-from sampan.client.api import encode_filters
+from sampan.client.api import Client, encode_filters
 from sampan.client.exchange import quote
+from sampan.compose.api import Json
 from sampan.compose.model.model import ComposeNetwork, FileObject, Project
 from sampan.compose.stack.container import NAMESPACE, add_stack_label, prefix_with_stack
 from sampan.compose.stack.differences import has_same_tasks
 from sampan.compose.stack.spec import IMAGE, make_service_spec
+from sampan.errors import InvalidArgument
 
 GLOBAL_NETWORKS = frozenset({"host", "none", "bridge"})
+PinImage = Callable[[Json], str]  # gives a spec's image its digest; returns a warning or ""
 
 
-def list_stack_objects(context: Context, kind: str, name: str) -> list[Document]:
+def list_stack_objects(client: Client, kind: str, name: str) -> list[Json]:
     """Return the objects of one kind (`services`, `networks`, ...) with the stack's label."""
     query = encode_filters({"label": [f"{NAMESPACE}={name}"]})
-    found: list[Document] = context.client.get(f"/{kind}", query)
+    found: list[Json] = client.get(f"/{kind}", query)
     return found
 
 
-def list_unwanted_services(context: Context, project: Project) -> list[Document]:
+def list_unwanted_services(client: Client, project: Project) -> list[Json]:
     """Return the stack's services that its files no longer name."""
     wanted = {prefix_with_stack(project, name) for name in project.services}
-    there = list_stack_objects(context, "services", project.name)
+    there = list_stack_objects(client, "services", project.name)
     return [service for service in there if service["Spec"]["Name"] not in wanted]
 
 
-def list_missing_networks(context: Context, project: Project) -> dict[str, ComposeNetwork]:
-    """Return the networks to create, by name. Raises Exit if an external one is missing."""
+def list_missing_networks(client: Client, project: Project) -> dict[str, ComposeNetwork]:
+    """Return the networks to create, by name. Raises InvalidArgument for a missing external one."""
     used = {key for service in project.services.values() for key in service.networks}
-    there = {network["Name"] for network in list_stack_objects(context, "networks", project.name)}
+    there = {network["Name"] for network in list_stack_objects(client, "networks", project.name)}
     found = {}
     for key in sorted(used):
         network = project.networks[key]
         name = network.name or prefix_with_stack(project, key)
         if network.external:
-            _check_external(context, name)
+            _check_external(client, name)
         elif name not in there:
             found[name] = network
     return found
 
 
-def _check_external(context: Context, name: str) -> None:
-    """Exit unless the external network is predefined or exists with swarm scope."""
+def make_network_body(project: Project, network: ComposeNetwork, name: str) -> Json:
+    body: Json = {
+        "Name": name,
+        "Driver": network.driver or "overlay",
+        "Labels": add_stack_label(project, network.labels),
+        "Options": dict(network.driver_opts) or None,
+        "Internal": network.internal,
+        "Attachable": network.attachable,
+    }
+    if network.enable_ipv6 is not None:
+        body["EnableIPv6"] = network.enable_ipv6
+    if network.ipam.driver or network.ipam.config:
+        body["IPAM"] = {
+            "Driver": network.ipam.driver,
+            "Config": [
+                {"Subnet": pool.subnet, "Gateway": pool.gateway, "IPRange": pool.ip_range}
+                for pool in network.ipam.config
+            ],
+        }
+    return body
+
+
+def _check_external(client: Client, name: str) -> None:
+    """Refuse an external network unless it is predefined or exists with swarm scope."""
     if name in GLOBAL_NETWORKS:
         return
-    found = context.client.find(f"/networks/{quote(name)}")
+    found = client.find(f"/networks/{quote(name)}")
     if found is None:
-        raise Exit(
-            1,
+        raise InvalidArgument(
             f'network "{name}" is declared as external, but could not be found. You need to '
             "create a swarm-scoped network before the stack is deployed",
         )
     if found["Scope"] != "swarm":
-        raise Exit(
-            1,
+        raise InvalidArgument(
             f'network "{name}" is declared as external, but it is not in the right scope: '
             f'"{found["Scope"]}" instead of "swarm"',
         )
 
 
-def pair_files(
-    context: Context, project: Project, kind: str
-) -> Iterator[tuple[Document, Document | None]]:
+def pair_files(client: Client, project: Project, kind: str) -> Iterator[tuple[Json, Json | None]]:
     """Yield each secret's or config's wanted spec, with the existing object or None."""
     objects = project.secrets if kind == "secret" else project.configs
     for key, each in sorted(objects.items()):
         if each.external:
             continue
         name = each.name or prefix_with_stack(project, key)
-        body: Document = {
+        body: Json = {
             "Name": name,
             "Labels": add_stack_label(project, each.labels),
             "Data": base64.b64encode(_read_content(project, each, name)).decode(),
         }
         if each.template_driver:
             body["Templating"] = {"Name": each.template_driver}
-        yield body, context.client.find(f"/{kind}s/{quote(name)}")
+        yield body, client.find(f"/{kind}s/{quote(name)}")
 
 
 def _read_content(project: Project, each: FileObject, name: str) -> bytes:
@@ -91,24 +110,24 @@ def _read_content(project: Project, each: FileObject, name: str) -> bytes:
     try:
         return Path(file).read_bytes()
     except OSError as error:
-        raise Exit(1, f"{name}: {file}: {error.strerror}") from error
+        raise InvalidArgument(f"{name}: {file}: {error.strerror}") from error
 
 
 def pair_services(
-    context: Context, project: Project, policy: str, identify: Callable[[str, str], str]
-) -> Iterator[tuple[Document, Document | None, str]]:
+    client: Client,
+    project: Project,
+    policy: str,
+    identify: Callable[[str, str], str],
+    pin_image: PinImage,
+) -> Iterator[tuple[Json, Json | None, str]]:
     """Yield each service's wanted spec, the existing service or None, and a warning or "".
 
     `policy` says when images are pinned to a digest. `identify` finds a secret's or config's id.
     """
-    from sampan.cli.serviceflags.references import pin_image
-
     there = {
-        each["Spec"]["Name"]: each for each in list_stack_objects(context, "services", project.name)
+        each["Spec"]["Name"]: each for each in list_stack_objects(client, "services", project.name)
     }
-    networks = (
-        {each["Id"]: each["Name"] for each in context.client.get("/networks")} if there else {}
-    )
+    networks = {each["Id"]: each["Name"] for each in client.get("/networks")} if there else {}
     for service in project.services.values():
         spec = make_service_spec(project, service, identify)
         held = there.get(spec["Name"])
@@ -119,7 +138,7 @@ def pair_services(
             spec["TaskTemplate"]["ForceUpdate"] = forced
             same = held["Spec"]["Labels"].get(IMAGE) == service.image
         if policy == "always" or (policy == "changed" and not same):
-            note = pin_image(context, spec)
+            note = pin_image(spec)
         elif held is not None and same:
             image = held["Spec"]["TaskTemplate"]["ContainerSpec"]["Image"]
             spec["TaskTemplate"]["ContainerSpec"]["Image"] = image
