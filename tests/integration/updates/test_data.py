@@ -168,6 +168,15 @@ def test_a_stop_during_an_update_stops_both_versions(engine, tmp_path, verb, upd
     assert site.count_containers() == 1
 
 
+def test_the_removal_of_the_hidden_container_brings_the_old_one_back(engine, tmp_path):
+    site = Writer(engine, tmp_path)
+    with site.hold() as client:
+        eventually(lambda: "2" in site.read_runs())
+        engine.docker("rm", "-f", engine.inspect("site-web-1")["Id"][:12] + "_site-web-1")
+        assert client.wait(60) == 1
+    eventually(lambda: site.read_runs() == ["1", "end", "1"])
+
+
 def test_replicas_that_share_a_volume_are_not_updated_one_by_one(engine, tmp_path):
     site = Writer(engine, tmp_path, more="scale: 2")
     site.release("2")

@@ -68,18 +68,17 @@ class UpdateUndo(ContainerVerb, kw_only=True):
         called_off = self._find_call_off(new)
         with suppress(NotModified, NotFound):
             await self.stopper.stop(new.id)
-        if new.id in self.registry and part.other in self.registry:
-            report = await self._set_back(self.registry.get(new.id))
+        if part.other in self.registry:
+            new = self.registry.find(new.id) or new  # a user may have removed it
+            report = await self._set_back(new)
             if part.role in {AFTER, UNDONE}:
-                down = await self._bring_back(self.registry.get(new.id))
+                down = await self._bring_back(self.registry.find(new.id) or new)
         if old := self.registry.find(part.other):
-            if down or not (
-                called_off or reason == INTERRUPTED
-            ):  # these are no fault of the release
+            is_release_bad = not called_off and reason != INTERRUPTED
+            if down or is_release_bad:
                 facts = {"image": new.image_name, "image_id": new.image_id, "new": new.id}
-                self.note(
-                    old, "update_failed", reason=reason, data=report, down=down and "true", **facts
-                )
+                facts |= {"reason": reason, "data": report, "down": down and "true"}
+                self.note(old, "update_failed", **facts)
             await self.histories.note_failure(old, new, called_off or reason, report)
         is_used = part.other in self.registry  # else inherited volumes would go too
         with suppress(NotFound, RemovalInProgress):
@@ -104,26 +103,23 @@ class UpdateUndo(ContainerVerb, kw_only=True):
         if new.part.role != UNDONE:
             report = await self.data.set_back(new)
         if new.part.role == AFTER:
-            await self.registry.update_anyway(new.id, partial(_mark_undone, report=report))
+            with suppress(NoSuchContainer):
+                await self.registry.update_anyway(new.id, partial(_mark_undone, report=report))
         await self.data.drop_snapshots(new, report)
         return report
 
     async def _bring_back(self, new: Container) -> str:
         """Start the old container unless a user stopped it; return why it isn't ready, or ""."""
-        old = self.registry.get(new.part.other)
         try:
+            old = self.registry.get(new.part.other)
             # A killed daemon may have left its stop unfinished.
             if not new.part.called_off and (old.state.manually_stopped or not old.state.pid):
                 await self.stopper.restart(old.id)
             await self.watch.await_ready(self.registry.get(old.id), new)
         except (UpdateCalledOff, NoSuchContainer):
-            if (
-                (last := self.registry.find(new.id))
-                and last.succession
-                and last.succession.called_off
-            ):
+            if (self.registry.find(new.id) or new).part.called_off:
                 with suppress(NotModified, NotFound):
-                    await self.stopper.stop(old.id)
+                    await self.stopper.stop(new.part.other)
         except SampanError as error:
             return f"the old container {error.message}"
         return ""

@@ -6,7 +6,7 @@ import pytest
 
 from bench.reliability.undo import describe_tree, fill_tree, kill_undoing
 from integration.engine.scenes import list_events, list_states, list_volumes, refuse
-from integration.harness import BUSYBOX
+from integration.harness import BUSYBOX, eventually
 from integration.killing import wait_until
 from integration.scripted_registry import layer_tar
 
@@ -54,9 +54,12 @@ def test_running_containers_are_paused_or_warned_of_and_prevent_a_rollback(engin
     assert "WARNING: db could write" in engine.sampan("volume", "snapshot", "data").stderr
     assert engine.sampan("volume", "clone", "--pause", "data", "twin").stderr == ""
     assert describe_tree(locate(engine, "twin")) == describe_tree(data)
-    pauses = [one for one in list_events(engine) if "pause" in one["Action"]]
-    named = [(one["Action"], one["Actor"]["Attributes"]["name"]) for one in pauses]
-    assert named == [("pause", "db"), ("unpause", "db")]
+    engine.sampan("exec", "-d", "db", "sh", "-c", "while echo >>/d/a; do echo >>/d/z; done")
+    eventually((data / "z").exists)
+    engine.sampan("volume", "clone", "--pause", "data", "still")
+    first, last = ((locate(engine, "still") / name).stat().st_size for name in "az")
+    assert first - last in {0, 1}
+    assert [one for one in list_events(engine) if "pause" in one["Action"]] == []  # for proxies
     assert "stop db, reader first" in refuse_copy(engine, "rollback", "data")
     assert "in use" in refuse_copy(engine, "rename", "data", "new")
     assert "exists" in refuse_copy(engine, "clone", "data", "twin")
