@@ -38,6 +38,11 @@ services:
     init: true
     restart: always
 """
+MIGRATED = """
+    labels: {{org.sampan.update: minor}}
+    depends_on: {{migrate: {{condition: service_completed_successfully}}}}
+  migrate: {{image: "{image}", command: [sh, /main, exit]}}
+"""
 ROLLING = "    x-sampan: {update: {monitor: 2s, drain: 1s}}"
 
 
@@ -239,6 +244,15 @@ def hungry_automatic_update(night, name):
     yield night.docker("rm", "-f", name)
 
 
+def broken_migration(night, name):
+    file, image = night.folder / f"{name}.yaml", night.release(name, "1.0.0", f"$1; {IDLE}")
+    file.write_text(SERVICE.format(image=image) + MIGRATED.format(image=image))
+    night.sampan("compose", "-p", name, "-f", file, "up", "-d")
+    night.release(name, "1.1.0", "echo no such column; exit 8")
+    yield f"{name}/web", r"failed to update from 1.0.0 to 1.1.0 .*migration .* status 8"
+    yield night.sampan("compose", "-p", name, "-f", file, "down")
+
+
 def run_job(night, name, script, *flags):
     night.sampan("job", "create", *flags, name, BUSYBOX, "sh", "-c", script)
     with night.running():  # a restart in the middle of a launch fails the run for another reason
@@ -356,7 +370,7 @@ def backup_and_test(night, _name):
 FAULTS = [
     *(exit_for_good, exit_once, kill_from_outside, crash_loop, loop_without_error),
     *(out_of_memory, worker_out_of_memory, unhealthy, unhealthy_and_killed, restart_that_fails),
-    *(broken_deploy, broken_automatic_update, hungry_automatic_update),
+    *(broken_deploy, broken_automatic_update, hungry_automatic_update, broken_migration),
     *(failed_job, slow_job, failed_backup, full_disk),
 ]
 WORKS = [

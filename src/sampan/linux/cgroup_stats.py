@@ -74,17 +74,28 @@ def read_stats(layout: CgroupLayout, group: str) -> GroupStats:
 
 
 def read_usage(layout: CgroupLayout, group: str) -> tuple[int, int]:
-    """Return the processor time in ns, and the memory in bytes without the idle page cache."""
-    cpu, memory = layout.folder(group, "cpuacct"), layout.folder(group, "memory")
-    if cpu is None or memory is None:
-        return 0, 0
-    if layout.version is CgroupVersion.V2:
-        cpu_ns = _read_rows(cpu / "cpu.stat").get("usage_usec", 0) * 1000
-        used, idle = _read_number(memory / "memory.current"), "inactive_file"
-    else:
-        cpu_ns = _read_number(cpu / "cpuacct.usage")
-        used, idle = _read_number(memory / "memory.usage_in_bytes"), "total_inactive_file"
-    return cpu_ns, max(0, used - _read_rows(memory / "memory.stat").get(idle, 0))
+    """Return the processor time in ns, and the memory in bytes without the idle page cache.
+
+    It is called for all containers all day, so it reads as little as it can.
+    """
+
+    def read(controller: str, name: str, key: bytes = b"") -> int:
+        base = layout.unified if is_unified else layout.controllers.get(controller)
+        if base is None:
+            return 0
+        try:
+            with open(f"{base}/{group}/{name}", "rb", buffering=0) as file:  # noqa: PTH123 - speed
+                text = file.read(16384)
+        except FileNotFoundError:  # the controller is off
+            return 0
+        return int((text.partition(key)[2] if key else text).partition(b"\n")[0] or 0)
+
+    if is_unified := layout.version is CgroupVersion.V2:
+        cpu_ns, used = 1000 * read("", "cpu.stat", b"usage_usec "), read("", "memory.current")
+        return cpu_ns, max(0, used - read("", "memory.stat", b"\ninactive_file "))
+    used = read("memory", "memory.usage_in_bytes")
+    idle = read("memory", "memory.stat", b"\ntotal_inactive_file ")
+    return read("cpuacct", "cpuacct.usage"), max(0, used - idle)
 
 
 def _read_text(path: Path) -> str:

@@ -1,6 +1,8 @@
 """The kinds of facts, their subjects, and how a series of faults becomes one problem. Pure."""
 
 import shlex
+from collections import defaultdict
+from collections.abc import Iterable, Sequence
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -53,6 +55,19 @@ class Problem(Struct, frozen=True):
         return add_text(fault)
 
 
+def is_update_owed(fault: RecordedFact, members: Sequence[Container]) -> bool:
+    """Tell whether a fault is a failed update, and no container has been replaced since."""
+    is_old = [one.created_ns / 1e9 < fault.Time for one in members]
+    return fault.Kind == UPDATE_FAILED and bool(is_old) and all(is_old)
+
+
+def group_by_subject(containers: Iterable[Container]) -> defaultdict[str, list[Container]]:
+    groups = defaultdict[str, list[Container]](list)
+    for container in containers:
+        groups[find_subject(container)].append(container)
+    return groups
+
+
 def add_text(fact: RecordedFact) -> RecordedFact:
     return replace(fact, Text=f"{fact.Subject} {tell(fact.What, fact.Time, fact.Detail)}")
 
@@ -75,9 +90,9 @@ def find_subject(container: Container) -> str:
     return clean(labels.get(_SERVICE_LABEL, "")) or name
 
 
-def make_command(*words: str) -> str:
-    """Return a command of ours to copy; words with spaces count as several."""
-    return shlex.join(["sampan", *" ".join(words).split()])
+def make_command(verb: str, *names: str) -> str:
+    """Return a command of ours to copy, in which each name stays one word."""
+    return f"sampan {verb} {shlex.join(names)}"
 
 
 def clean(text: str, length: int = 300) -> str:

@@ -99,6 +99,7 @@ class Narrator:
         )
         if told is None:
             return None
+        is_update = told[0] == facts.UPDATE_FAILED  # whose log lines are the new container's
         fact = RecordedFact(
             Subject=subject,
             Kind=told[0],
@@ -106,7 +107,7 @@ class Narrator:
             What=told[1],
             Detail=told[2],
             Container=facts.get_name(container),
-            ContainerId=event.attributes.get("new", container.id),
+            ContainerId=event.attributes.get("new", "") if is_update else container.id,
             Command=make_command("why", subject),
         )
         if note.end and JOB_LABEL in container.own_labels:
@@ -225,14 +226,16 @@ def _word_backup(action: str, result: str, reason: str) -> tuple[str, str]:
 def _tell_note(container: Container, event: EngineEvent) -> _Told | None:
     given = event.attributes
     if event.action == "start_failed":
-        return facts.START_FAILED, "failed to start", f": {clean(given['reason'])}"
+        reason = given["reason"].rpartition("unable to start container process: ")[2]
+        return facts.START_FAILED, "failed to start", f": {clean(reason.removesuffix(': unknown'))}"
     if event.action == "update_failed":
         old = read_version(container)
         new = ImageVersion(given.get("image", old.name), given.get("image_id", ""))
         change = "" if new.name == old.name and not new.id else f" {name_change(old, new)}"
         state = "the service is down" if given.get("down") else "the old version stays"
-        parts = filter(None, [clean(given["reason"]), state, clean(given.get("data", ""))])
-        return facts.UPDATE_FAILED, f"failed to update{change}", f": {'; '.join(parts)}"
+        data = f"; data: {clean(given['data'])}" if given.get("data") else ""
+        detail = f": {clean(given['reason'])}; {state}{data}"
+        return facts.UPDATE_FAILED, f"failed to update{change}", detail
     if event.action != "health" or container.succession or container.state.manually_stopped:
         return None
     if given["status"] != HEALTH_UNHEALTHY:

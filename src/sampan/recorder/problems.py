@@ -7,7 +7,6 @@
 Times here are monotonic, and begin anew with each daemon.
 """
 
-from collections import defaultdict
 from collections.abc import Mapping, Sequence
 
 from msgspec.structs import replace
@@ -16,7 +15,7 @@ from sampan.engine.containers.record import HEALTH_HEALTHY, Container
 from sampan.lib.go.gotime import NANOS
 from sampan.lib.labels import TASK_LABEL
 from sampan.recorder import facts
-from sampan.recorder.facts import ENDINGS, Problem, find_subject
+from sampan.recorder.facts import ENDINGS, Problem
 from sampan.recorder.narrator import FactEntry
 from sampan.recorder.settings import RecorderSettings
 from sampan.wire.recorder.records import RecordedFact
@@ -74,9 +73,7 @@ class Problems:
 
         `swarm` has the swarm's subjects with their faults; it is None unless this node leads.
         """
-        members = defaultdict[str, list[Container]](list)
-        for container in containers if self.open else ():
-            members[find_subject(container)].append(container)
+        members = facts.group_by_subject(containers if self.open else ())
         ends = []
         for subject, problem in list(self.open.items()):
             if _is_reported(problem) or not problem.is_announced:
@@ -101,7 +98,8 @@ class Problems:
         fault, calm = problem.fault, format_span(self._settings.calm_s)
         ending = replace(fault, Kind=facts.OVER, Time=0, What=facts.RECOVERED, Detail="")
         if any(one.state.running for one in members) or fault.Subject in (swarm or ()):
-            return replace(ending, Detail=f", after {calm} without a fault")
+            old = " with its old version" * facts.is_update_owed(fault, members)
+            return replace(ending, Detail=f"{old}, after {calm} without a fault")
         if problem.ending:
             return problem.ending
         is_task = any(TASK_LABEL in one.own_labels for one in members)

@@ -85,13 +85,18 @@ class Recorder(ContainerVerb, kw_only=True, dict=True):
             await _wait(self._urgent, min(GATHER_S, look_s - time.monotonic()))
 
     def _hear(self, note: EventNote) -> None:
-        self._noted.set()
-        if end := note.end:
-            is_urgent = bool(end.status.code) and not (end.is_asked or end.is_attended)
-        else:
-            is_urgent = not note.event.number or note.event.type == "backup"
-        if is_urgent or len(self.events.notes) > _NOTES_AT_ONCE:
-            self._urgent.set()
+        """Plan the next write. That of images, networks and `--rm` runs waits for the next look."""
+        event, end = note.event, note.end
+        is_passing = note.container.auto_remove if note.container else event.number
+        is_fault = end.status.code and not end.is_asked if end else not event.number
+        if (
+            len(self.events.notes) > _NOTES_AT_ONCE
+            or event.type == "backup"
+            or (is_fault and not is_passing)
+        ):
+            self._hurry()
+        elif not is_passing:
+            self._noted.set()
 
     def _hurry(self) -> None:
         self._noted.set()

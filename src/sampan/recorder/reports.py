@@ -4,16 +4,18 @@ import asyncio
 import json
 import logging
 import math
+import re
 import time
-from collections import defaultdict
 from collections.abc import Sequence
 from contextlib import suppress
 from functools import partial
 
+from msgspec.structs import replace
+
 from sampan.engine.backups.coverage import BackupCoverage, BackupStatus
 from sampan.errors import Unavailable
 from sampan.recorder import facts
-from sampan.recorder.facts import add_text, clean, find_subject, make_command
+from sampan.recorder.facts import add_text, clean, make_command
 from sampan.recorder.load import measure_disk
 from sampan.recorder.recorder import Recorder
 from sampan.recorder.store import STEPS_S
@@ -53,11 +55,12 @@ async def report_status(recorder: Recorder, coverage: BackupCoverage) -> EngineS
     advice = [Advice(f"Nothing is being recorded: {failure}")] if failure else []
     with suppress(Unavailable):
         recent, failed = await recorder.workers.run(_read_recent, recorder.open_stories())
-        present = {find_subject(one) for one in containers} if failed else set()
+        members = facts.group_by_subject(containers if failed else ())
         for one in failed:
-            if one.Subject in present and one.Subject not in recorder.problems.open:
-                age = format_span(time.time() - one.Time)
-                advice.append(Advice(f"{one.Subject} {one.What} {age} ago", one.Command))
+            is_open = one.Subject in recorder.problems.open
+            if facts.is_update_owed(one, members[one.Subject]) and not is_open:
+                told = f"{format_span(time.time() - one.Time)} ago it {one.What}"
+                advice.append(Advice(f"{one.Subject} is at its old version: {told}", one.Command))
     backups = None
     with suppress(TimeoutError):
         async with asyncio.timeout(_ANSWER_S):
@@ -84,12 +87,15 @@ async def report_status(recorder: Recorder, coverage: BackupCoverage) -> EngineS
 
 
 def _read_recent(stories: Stories) -> tuple[list[RecordedFact], list[RecordedFact]]:
-    """Return the last day's updates and ended problems, and the failed updates that still stand."""
+    """Return the last day's updates and ended problems, and each subject's last failed update."""
     kinds = facts.UPDATED, facts.OVER
-    recent = stories.read_facts("kind IN (?, ?) AND time > ?", *kinds, time.time() - DAY_S)
-    last = "SELECT max(id) FROM records WHERE number = 0 AND kind IN (?1, ?2) GROUP BY subject"
-    failed = stories.read_facts(f"id IN ({last}) AND kind = ?1", facts.UPDATE_FAILED, facts.UPDATED)
-    return [add_text(one) for one in recent[-100:]], failed
+    recent = stories.read_facts("kind IN (?, ?) AND time > ?", *kinds, time.time() - DAY_S)[-100:]
+    for at, one in enumerate(recent):
+        if one.Problem:  # it is over: `why` has the details
+            brief = replace(one.Problem, Detail=re.split("[:,]", one.Problem.Detail)[0])
+            recent[at] = replace(one, Problem=brief)
+    failed = {one.Subject: one for one in stories.read_facts("kind = ?", facts.UPDATE_FAILED)}
+    return [add_text(one) for one in recent], list(failed.values())
 
 
 def _advise_on_backups(backups: BackupStatus | None) -> list[Advice]:
@@ -146,11 +152,11 @@ async def report_load(
     values = first_s, slot_s, step_s, slots, *([json.dumps(subjects)] if subjects else [])
     statement = _POINTS.format(_OF_SOME if subjects else "")
     rows = await query(statement, *values)
-    names = defaultdict[str, list[str]](list)
-    for container in recorder.registry.list():
-        names[find_subject(container)] += [] if container.succession else [container.name]
+    members = facts.group_by_subject(one for one in recorder.registry.list() if not one.succession)
     found: dict[str, list[LoadPoint]] = {name: [] for name in subjects}
     for name, *point in rows:
         found.setdefault(name, []).append(LoadPoint(*point))
-    series = [LoadSeries(name, names[name], found[name]) for name in sorted(found)]
+    series = [
+        LoadSeries(key, [one.name for one in members[key]], found[key]) for key in sorted(found)
+    ]
     return LoadReport(first_s, int(until_s), step_s, series)

@@ -162,8 +162,8 @@ class Stories(Collaborator):
         if updates and members and updates[-1] <= headline.Time:
             changes = self.histories.list_changes(name_history(members[0]))
             if changes and 0 <= updates[-1] - changes[-1].Time < 3600:  # so it is that update
-                verb = f"compose -p {project} rollback" if project else "updates rollback"
-                yield Advice("Undo the last update", make_command(verb, service))
+                words = ("compose -p", project, "rollback") if project else ("updates rollback",)
+                yield Advice("Undo the last update", make_command(*words, service))
         if len(members) == 1 and not members[0].state.running and story.Now:
             yield Advice("Start it again", make_command("start", members[0].name))
         if not members and self.trash.find(last := told[-1].ContainerId):

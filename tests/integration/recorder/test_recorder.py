@@ -39,12 +39,7 @@ def read_problems(engine):
 
 
 def test_each_fault_gives_one_alert_and_ordinary_work_none(night):
-    slow = {nights.failed_backup, nights.backup_and_test, nights.full_disk}
-    slow |= {
-        nights.broken_automatic_update,
-        nights.hungry_automatic_update,
-        nights.automatic_update,
-    }
+    slow = {nights.failed_backup, nights.backup_and_test, nights.full_disk, nights.broken_migration}
     plan = [one for one in nights.FAULTS + nights.WORKS if one not in slow]
     assert nights.live_through(night, plan, random.Random(1)).faults == []
 

@@ -1,4 +1,4 @@
-from sampan.linux.cgroup_stats import read_stats
+from sampan.linux.cgroup_stats import read_stats, read_usage
 from sampan.linux.cgroups import CgroupLayout, CgroupVersion
 
 
@@ -20,3 +20,12 @@ def test_the_words_for_reading_and_writing_are_dockerds_of_each_version(tmp_path
     )
     assert operations(v2) == [(8, 0, "read", 5), (8, 0, "write", 6)]
     assert operations(v1) == [(8, 0, "Read", 5), (8, 0, "Write", 6)]
+
+
+def test_the_usage_of_version_2_leaves_out_the_idle_page_cache(tmp_path):
+    layout = CgroupLayout(CgroupVersion.V2, {}, tmp_path)
+    (tmp_path / "cpu.stat").write_text("usage_usec 7\nuser_usec 5\n")
+    assert read_usage(layout, "/") == (7000, 0)  # no memory controller, as on a Raspberry Pi
+    (tmp_path / "memory.current").write_text("900\n")
+    (tmp_path / "memory.stat").write_text("anon 500\ninactive_anon 1\ninactive_file 300\n")
+    assert read_usage(layout, "/") == (7000, 600)

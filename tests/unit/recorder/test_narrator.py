@@ -85,7 +85,7 @@ def test_only_the_creators_labels_count():
 
 
 def test_a_label_stays_text_in_a_command():
-    assert make_command("why", "a/$(id);x") == "sampan why 'a/$(id);x'"
+    assert make_command("why", "a -f/$(id)") == "sampan why 'a -f/$(id)'"
 
 
 @pytest.mark.parametrize(

@@ -31,3 +31,13 @@ def test_kills_are_counted_as_long_as_the_group_is_there(events):
     assert watch.kills == 2
     events.unlink()
     assert watch.kills == 0
+
+
+@pytest.mark.parametrize(("counts", "is_at_limit"), [("oom 1", True), ("oom 0", False)])
+def test_a_kill_for_the_machines_sake_is_not_blamed_on_the_limit(events, counts, is_at_limit):
+    watch = OomWatch(Loop(), str(events), lambda: None)
+    watch.begin()
+    events.write_text(f"max 0\n{counts}\noom_kill 1\n")
+    watch.check()
+    watch.end()
+    assert (watch.told_ns > 0, watch.is_at_limit) == (True, is_at_limit)

@@ -18,7 +18,7 @@ from sampan.wire.recorder.wording import format_bytes, format_moment, format_spa
 
 _RED, _GREEN, _YELLOW, _CYAN, _BOLD, _DIM = "31", "32", "33", "36", "1", "2"
 _SHOWN_RECENT, _SHOWN_FACTS = 8, 12
-_LOOP = ("exited", "oom", "start-failed", "restarted")
+_LOOP = ("exited", "oom", "start-failed", "restarted", "unhealthy", "stopped")
 _NO_RECORDER = "this engine has no recorder: it is Docker, or an older Sampan"
 _FORMAT = Flag("--format string", "Format output: json, or a Go template")
 
@@ -106,7 +106,7 @@ def _list_facts(subject: str, facts: list[dict[str, Any]]) -> list[str]:
             name = f"{one['Container']} " if has_replicas else ""
             found.append(f"  {paint(stamp, _DIM)}  {name}{one['What']}{one['Detail']}\n")
         if is_loop and len(found) > 5:
-            found[2:-2] = [paint(f"{'':19}… {len(found) - 4} more exits and starts", _DIM) + "\n"]
+            found[2:-2] = [paint(f"{'':19}… {len(found) - 4} more of these", _DIM) + "\n"]
         lines += found
     return lines
 
