@@ -156,6 +156,7 @@ class Installer(ContainerVerb, kw_only=True):
         if one.image_id != release.image_id:
             one = await self._replace(former, release)
         if one.state.exit_code or not one.state.started_ns:
+            self.live.attend(one.id)  # its failure is told as the update's
             with suppress(NotModified):
                 await self.replacer.starter.start(one.id)
             one = await self._await_end(one.id)
@@ -163,15 +164,16 @@ class Installer(ContainerVerb, kw_only=True):
             return
         lines = await self.replacer.undoer.read_last_lines(one)
         reason = f"its migration {one.name} exited with status {one.state.exit_code}"
+        report = "the migration may have changed them"
+        if not one.state.manually_stopped:
+            facts = {"image": one.image_name, "image_id": one.image_id, "new": one.id}
+            self.note(waiting, "update_failed", reason=reason, data=report, **facts)
         await self.replacer.histories.note_error(name_history(one), reason)
         if former.ImageId != release.image_id:  # or the next `up` would run it again
             options = ReplaceOptions(image_id=former.ImageId, files=former.Files)
             await self.replacer.replace(one.id, former.Request, options)
         if one.state.manually_stopped:
             raise Conflict(f"the migration {one.name} was stopped")
-        report = "the migration may have changed them"
-        facts = {"image": one.image_name, "image_id": one.image_id, "data": report}
-        self.note(waiting, "update_failed", reason=reason, **facts)
         raise ReplaceFailed(waiting.name, reason, lines, report)
 
     async def _await_end(self, identifier: str) -> Container:
