@@ -160,6 +160,12 @@ class Server:
                 mount["Source"] = mount["Source"].removeprefix(str(data))
         for one in objects["Networks"]:
             del one["IPAM"]  # another test's engine may have taken the subnet meanwhile
+        histories = (
+            objects.pop("Updates").get("update-history", {}).items()
+        )  # each check adds times
+        objects["Bans"] = {
+            name: bans for name, one in histories if (bans := json.loads(one)["failures"])
+        }
         for kind in ("Containers", "Volumes"):
             objects[kind].sort(key=lambda one: one["Name"])
         shown = {one: self.engine.inspect(f"shop-{one}-1")["Config"] for one in ("web", *CLIENTS)}
