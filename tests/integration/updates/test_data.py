@@ -19,7 +19,7 @@ services:
   web:
     image: app
     command: sh /script
-    restart: always
+    restart: {restart}
     volumes: ['./script:/script:ro', '{data}:/data', {mounts}]
     healthcheck: {{test: 'test -s /data/runs -a ! -e /data/wait-$$VERSION', {check}}}
     x-sampan: {{update: {{order: rolling, {update}}}}}
@@ -32,6 +32,7 @@ class Writer(Site):
         super().__init__(engine, folder)
         (folder / "script").write_text(SCRIPT)
         parts = dict.fromkeys(("mounts", "check", "update", "more"), "") | parts
+        parts.setdefault("restart", "always")
         self.file.write_text(WRITER.format(data=data, **parts))
         volume = engine.home / "data/volumes/site_data/_data"
         self.data = volume if data == "data" else folder / data
@@ -112,12 +113,12 @@ def test_data_that_another_container_may_write_is_left_and_named(engine, tmp_pat
 
 
 def test_the_result_says_when_the_old_version_stays_down(engine, tmp_path):
-    site = Writer(engine, tmp_path, update="snapshot: no, timeout: 2s")
+    site = Writer(engine, tmp_path, update="snapshot: no", restart="'no'")
     (site.data / "crash-1").touch()
     (site.data / "wait-1").touch()
     said = site.fail()
     assert "can't be set back if web fails: snapshots are switched off" in said
-    assert "THE SERVICE IS DOWN, as the old container" in said
+    assert "THE SERVICE IS DOWN, as the old container exited with status 1" in said
 
 
 def test_a_start_period_outlasts_the_timeout_and_a_killed_daemon(engine, tmp_path):
@@ -179,6 +180,9 @@ def test_the_removal_of_the_hidden_container_brings_the_old_one_back(engine, tmp
 
 def test_replicas_that_share_a_volume_are_not_updated_one_by_one(engine, tmp_path):
     site = Writer(engine, tmp_path, more="scale: 2")
+    eventually(lambda: len(site.read_runs()) == 2)
     site.release("2")
     assert "its replicas write to one volume" in site.compose("up", "-d").stderr
-    assert site.read_runs() == ["1", "1", "end", "end", "2", "2"]
+    eventually(lambda: site.read_runs() == ["1", "1", "end", "end", "2", "2"])
+    site.compose("rollback")
+    eventually(lambda: site.read_runs()[6:] == ["end", "end", "1", "1"])

@@ -8,8 +8,10 @@ from sampan.compose.apply.progress import Progress
 from sampan.compose.apply.rolling import plan_pauses, record_change, replace_container
 from sampan.compose.model.labels import NUMBER, SERVICE
 from sampan.compose.model.model import Project
+from sampan.compose.model.updates import SHARE
 from sampan.compose.plan.observe import ObservedContainer, list_containers
 from sampan.errors import NotFound
+from sampan.lib.labels import UPDATE_SETTING, read_labels
 
 
 def group_by_service(change: Json) -> dict[str, Json]:
@@ -59,6 +61,9 @@ class Rollback:
         api, starts = self._api, []
         going = [one.id for one in self.replaced if one.name not in self._done]
         with record_change(api, self._name, "rollback", going):
+            stopped = [one.id for one in self.replaced if self._shares_with_replica(one)]
+            for identifier in stopped:
+                api.stop_container(identifier)
             for one in self.replaced:
                 service = project and project.all_services().get(one.service)
                 pauses = plan_pauses(api, project, service) if project and service else {}
@@ -69,14 +74,28 @@ class Rollback:
                     if request["Files"]:
                         pauses = {stage: pauses[stage] for stage in pauses.keys() - {"created"}}
                     new = replace_container(api, progress, one.name, request, pauses)
-                if self._has_data or not one.alive:  # it may be the version that didn't stay up
+                # One that isn't alive may be the very version that didn't stay up.
+                if self._has_data or one.id in stopped or not one.alive:
                     starts.append((new, pauses.get("started")))
             for new, on_started in starts:  # last, so that a killed rollback can be told by them
                 api.start_container(new)
                 if on_started:
                     on_started(new)
-        for new, _ in starts:
-            api.await_ready(new)
+                api.await_ready(new)  # the next may depend on it
+
+    def _shares_with_replica(self, container: ObservedContainer) -> bool:
+        """Return whether two versions would write to one volume, were its replicas rolled."""
+        labels = self.versions[container.service]["Config"]["Labels"]
+        if read_labels(labels).get(UPDATE_SETTING + SHARE) == "true":
+            return False
+        written = [
+            mount["Source"]
+            for one in self.replaced
+            if one.service == container.service
+            for mount in self._api.inspect_container(one.id)["Mounts"] or ()
+            if mount["RW"] and mount["Source"] and not mount["Source"].endswith(".sock")
+        ]
+        return len(set(written)) < len(written)
 
 
 def _list_services(change: Json, *, with_data: bool) -> list[str]:
