@@ -28,6 +28,7 @@ from sampan.volumes.snapshots import DATA, VolumeSnapshots
 from sampan.volumes.store import VolumeStore
 
 COPIED_BYTES, COPIED_FILES = 1_000_000_000, 200_000  # at most, unless a snapshot is asked for
+NO_ROOM = "the disk has no room for it"
 _TICK_NS = 2 * gotime.NANOS  # the coarsest times of files
 _BINDS = ".binds"  # no volume can be called so
 _NO_DATA = ("/dev", "/proc", "/run", "/sys")
@@ -69,7 +70,7 @@ class DataPlace(Struct, frozen=True):
             if is_limited and (size_bytes > COPIED_BYTES or count > COPIED_FILES):
                 return f"it has over {human_size(COPIED_BYTES)} or {COPIED_FILES:,} files"
         has_room = shutil.disk_usage(volumes).free > 2 * size_bytes  # also for the way back
-        return "" if has_room else "the disk has no room for it"
+        return "" if has_room else NO_ROOM
 
     def is_written_since(self, moment_ns: int) -> bool:
         return any(facts.st_ctime_ns > moment_ns for _, facts in _scan(self.path))
@@ -83,7 +84,8 @@ class DataPlace(Struct, frozen=True):
         if self.path.is_dir():
             begun_ns = gotime.now_ns() - _TICK_NS
             sync_folder(self.path)
-            TreeCopy(self.path, draft / DATA, progress).run()
+            with suppress(FileNotFoundError):  # the next pass mends what this one leaves
+                TreeCopy(self.path, draft / DATA, progress).run()
             _remove_files(draft / DATA, lambda facts: facts.st_mtime_ns > begun_ns)
             sync_folder(draft)
 

@@ -22,7 +22,7 @@ from sampan.lib.labels import COMPOSE
 from sampan.lib.log import fields
 from sampan.store.trees.tree_copy import Progress
 from sampan.volumes.folders import remove_folder
-from sampan.volumes.places import DataPlace, expire_snapshots, find_place
+from sampan.volumes.places import NO_ROOM, DataPlace, expire_snapshots, find_place
 from sampan.volumes.snapshots import BEFORE_UPDATE, REPLACED
 from sampan.volumes.store import VolumeStore
 
@@ -88,11 +88,9 @@ class UpdateData(ContainerVerb, kw_only=True):
         """Return whether the data of a stop-first update have changed within this time."""
         if container.succession is None or container.succession.is_beside:
             return False
-        since_ns, places = (
-            gotime.now_ns() - int(span_s * gotime.NANOS),
-            self.list_places([container]),
-        )
-        return any([await self.workers.run(one.is_written_since, since_ns) for one in await places])
+        since_ns = gotime.now_ns() - int(span_s * gotime.NANOS)
+        places = await self.list_places([container])
+        return await self.workers.run(lambda: any(one.is_written_since(since_ns) for one in places))
 
     async def plan(self, container: Container, setting: str) -> dict[DataPlace, str]:
         """Return the places of a container's service, each with why it gets no snapshot, or ""."""
@@ -134,7 +132,7 @@ class UpdateData(ContainerVerb, kw_only=True):
             if not (why := await self._find_obstacle(place, containers[0], is_limited=False)):
                 places.append(place)
                 writers.update(one.id for one in await self.list_users(place, since_ns=-1))
-            elif place.is_volume:
+            elif why == NO_ROOM:
                 raise Conflict(f"no snapshot of {place.name} can be taken: {why}")
         paused = self.live.freezes.hold_intact(self.registry, lambda one: one.id in writers)
         await self._save(places, name, paused, lambda _: None, is_needed=True)
@@ -177,21 +175,19 @@ class UpdateData(ContainerVerb, kw_only=True):
         kept = name.replace(BEFORE_UPDATE, REPLACED)
         places = await self.list_places([new])
         for place in places:
+            why = await self._find_writer(place, new, new.created_ns)
             try:
-                if why := await self._find_writer(place, new, new.created_ns):
-                    raise Conflict(why)  # noqa: TRY301 - one more reason among those of the disk
-                if await self.workers.run(place.set_back, name, kept):
+                if not why and await self.workers.run(place.set_back, name, kept):
                     where = kept if place.is_volume else place.snapshots.get(kept).folder
                     said.append(
                         f"{place.name} was set back, and what it replaced is kept as {where}"
                     )
-            except (Conflict, NotFound, OSError) as error:
-                why = str(error)
-                if isinstance(error, OSError):
-                    why = (
-                        f"the way back to the snapshot {name} failed: {SystemFailed(error).message}"
-                    )
-                said += [f"{place.name} {MAY_BE_CHANGED} ({why})"] * bool(new.state.started_ns)
+            except OSError as error:
+                why = f"the way back to {name} failed: {SystemFailed(error).message}"
+            except NotFound as error:
+                why = error.message
+            if why and new.state.started_ns:
+                said.append(f"{place.name} {MAY_BE_CHANGED} ({why})")
         needed = await self.list_places(self.list_needed([new]))
         if new.state.started_ns and (names := [one.name for one in needed if one not in places]):
             said.append(f"{', '.join(names)} of its dependencies {MAY_BE_CHANGED}")

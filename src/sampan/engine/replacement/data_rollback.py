@@ -91,19 +91,22 @@ class DataRollback(ContainerVerb, kw_only=True):
         kept = name_replaced()
         async with AsyncExitStack() as undo:
             for one in users:
+                await self.live.freezes.wait(one)  # a backup comes first
                 with suppress(NotModified):
                     await self.replacer.stopper.stop(one.id)
                     undo.push_async_callback(self.replacer.starter.start, one.id)
-            for place, name in snapshots.items():
-                if place.is_volume:
-                    await self.copier.rollback(place.name, name, CopyState())
-                    undo.push_async_callback(
-                        self.copier.rollback, place.name, BEFORE_ROLLBACK, CopyState()
-                    )
-                elif await self.workers.run(place.set_back, name, kept):
-                    undo.push_async_callback(
-                        self.workers.run, place.set_back, kept, name_replaced()
-                    )
+            stopped = {one.id for one in users}  # nobody may start them on half of the data
+            async with self.live.freezes.hold(self.registry, lambda one: one.id in stopped):
+                for place, name in snapshots.items():
+                    if place.is_volume:
+                        await self.copier.rollback(place.name, name, CopyState())
+                        undo.push_async_callback(
+                            self.copier.rollback, place.name, BEFORE_ROLLBACK, CopyState()
+                        )
+                    elif await self.workers.run(place.set_back, name, kept):
+                        undo.push_async_callback(
+                            self.workers.run, place.set_back, kept, name_replaced()
+                        )
             undo.pop_all()
         for one in reversed(users):  # also those that a killed daemon had stopped for this
             if one.id not in replaced and self.registry.get(one.id).state.manually_stopped:

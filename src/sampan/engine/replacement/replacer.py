@@ -146,7 +146,9 @@ class Replacer(ContainerVerb, kw_only=True):
             heir = await self.handover.commit(old_id, new.id, read_policy(new.own_labels).drain_s)
         except Exception as error:
             if any(map(self.stopper.restarts.is_held, (old_id, new.id))):
-                raise Unavailable("the engine is shutting down; it undoes this later") from error
+                raise Unavailable(
+                    "the engine is shutting down; the next one settles the update"
+                ) from error
             if not isinstance(error, SampanError | OSError):
                 log.exception("update broke off id=%s", old_id)
             reason = SystemFailed(error).message if isinstance(error, OSError) else str(error)
@@ -281,27 +283,24 @@ class Replacer(ContainerVerb, kw_only=True):
         """
         await self.histories.load()
         undoing = []
-        with caused_by("the recovery of an update", lasting=True):
-            for one in (one for one in self.registry.list() if one.succession):
-                if one.part.role == record.RETIRED:
-                    self.background.spawn(self._retire(one), what=f"retire {one.id}")
-                    continue
-                self.events.hidden.add(one.id)
-                if (
-                    one.part.role == record.AFTER
-                    and one.part.listened is not None
-                    and one.state.pid
-                ):
-                    self.background.spawn(_settle(self._conclude(one, None, _USUAL)), what=one.name)
-                else:
-                    undo = self.undoer.undo(one, INTERRUPTED)
-                    undoing.append(self.background.spawn(_settle(undo), what=one.name))
+        for one in (one for one in self.registry.list() if one.succession):
+            part = one.part
+            if part.role == record.RETIRED:
+                self.background.spawn(_settle(self._retire(one)), what=f"retire {one.id}")
+                continue
+            self.events.hidden.add(one.id)
+            if part.role == record.AFTER and part.listened is not None and one.state.pid:
+                self.background.spawn(_settle(self._conclude(one, None, _USUAL)), what=one.name)
+            else:
+                undo = self.undoer.undo(one, INTERRUPTED)
+                undoing.append(self.background.spawn(_settle(undo), what=f"undo {one.id}"))
         if undoing:
             await asyncio.wait(undoing, timeout=UNDO_S)
 
 
 async def _settle(work: Awaitable[object]) -> None:
-    with suppress(SampanError):  # the history and the recorder know how the update ended
+    """Do an earlier daemon's work; the history and the recorder learn how the update ended."""
+    with caused_by("the recovery of an update"), suppress(Conflict):
         await work
 
 
