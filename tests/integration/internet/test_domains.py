@@ -11,6 +11,7 @@ import trustme
 
 from integration.harness import BUSYBOX, eventually
 from integration.internet.authority import PEBBLE, WebServer
+from integration.internet.test_sockets import find_inside, read_level
 from programs import CONDA
 
 pytestmark = pytest.mark.timeout(240)
@@ -201,7 +202,34 @@ def test_a_renewal_that_fails_is_a_problem(machine):
     machine.await_error("brief.test", "its renewal is overdue")
     os.kill(machine.find_caddy(), signal.SIGKILL)  # it looks at its start, then every ten minutes
     machine.await_error("brief.test", "the authority can't be reached")
+
+    def read_status():
+        return machine.sampan("status", check=False)
+
+    eventually(lambda: "certificate brief.test failed to renew" in read_status().stdout)
+    assert read_status().returncode == 1
     machine.remove_containers()
+    eventually(lambda: not machine.describe("brief.test") and not read_status().returncode)
+
+
+def test_a_restore_brings_back_certificates_and_sockets_without_the_authority(tmp_path):
+    mount = ("-v", "/var/run/docker.sock:/var/run/docker.sock", "-l", "org.sampan.socket=watch")
+    key = ("--key-file", tmp_path / "key")
+    key[1].write_text("harbour")
+    with WebServer().running() as server:
+        (server.home / "app").write_text(APP)
+        with server.running_authority():
+            run_site(server, "shop", "shop.test", *mount)
+            server.await_page("shop.test", "shop")
+        path = server.sampan("socket", "create", "zabbix", "--for", "discover").stdout.strip()
+        server.sampan("backup", "--to", tmp_path / "backups", *key)
+        server.shut()
+        server.shell(f"rm -r {server.home}/data {server.home}/exec")
+        server.start()
+        server.sampan("restore", "--from", tmp_path / "backups", *key)
+        server.await_page("shop.test", "shop")
+        assert read_level(find_inside(server, "shop")) == "watch"
+        eventually(lambda: read_level(path) == "discover")
 
 
 def test_private_names_own_certificates_and_snippets(server):

@@ -190,14 +190,14 @@ def test_the_mesh_of_a_swarm_follows_the_mode(server):
 
 def test_the_mode_changes_with_a_restart_and_open_ports_are_pointed_out(server, site):
     def read_advice():
-        return server.shell(f"{SAMPAN} setup || true")
+        return server.shell(f"{SAMPAN} setup || true") + server.sampan("status", check=False).stdout
 
     server.start_idle("private", "-p", "127.0.0.1:5432:80", "-p", f"{server.visitor.router}:81:80")
     with running_ufw(server):
         server.options = ()
         server.restart()
         site.check_open(*WAYS)
-        assert "open in spite of ufw: 81/tcp, 8080/tcp, 8080/udp " in read_advice()
+        assert read_advice().count("open in spite of ufw: 81/tcp, 8080/tcp, 8080/udp") == 2
         server.options = ("--publish-mode", "firewall")
         server.stop()
         site.check_open(*WAYS)

@@ -168,7 +168,7 @@ def test_no_answer_reveals_the_environment(server, sockets, secrets):
     assert "hello" in run_docker("logs", "vault")
     assert "hello" in run_docker("service", "logs", "vault")
     guess = f"event=exec_start: echo {SECRET}"
-    assert not run_docker("events", "--since", "1", "--until", "0s", "--filter", guess)
+    assert not run_docker("events", "--since", "1", "--until", str(time.time()), "--filter", guess)
 
 
 def test_a_labelled_container_keeps_its_level_and_others_the_full_socket(server, sockets):
@@ -194,6 +194,17 @@ def test_a_labelled_container_keeps_its_level_and_others_the_full_socket(server,
     assert server.inspect("proxy")["Mounts"][0]["Source"] == PLACE
     assert ask(find_inside(server, "healer"), "POST /containers/proxy/restart?t=0")[0] == 204
     check_levels()
+    told = (
+        "events",
+        "--since",
+        "1h",
+        "--until",
+        str(time.time()),
+        "--who",
+        "--filter",
+        "event=restart",
+    )
+    assert "healer (socket restart)" in server.sampan(*told).stdout
     server.docker("rm", "-f", "proxy")
     server.sampan("undo")
     server.docker("start", "proxy")

@@ -44,7 +44,7 @@ class DomainWiring:
         return await self._domains.describe() if self._domains else []
 
     def _observe(self, event: EngineEvent) -> None:
-        if event.action in _CHANGES and (self._domains or DOMAIN in read_labels(event.attributes)):
+        if event.action in _CHANGES and DOMAIN in read_labels(event.attributes):
             self._load().wake()
 
     def _load(self) -> "Domains":

@@ -76,13 +76,20 @@ def plan_sites(
 
 
 def keep_slots(known: Sites, wanted: Sites) -> dict[str, DomainSite]:
-    """Return the wanted sites, each with its known upstreams if those include the wanted ones."""
+    """Return the wanted sites, each with its known upstreams if those only add unused slots."""
     return {
         name: replace(site, upstreams=known[name].upstreams)
-        if name in known and set(site.upstreams) <= set(known[name].upstreams)
+        if name in known and _has_spare_slots(known[name], site)
         else site
         for name, site in wanted.items()
     }
+
+
+def _has_spare_slots(known: DomainSite, wanted: DomainSite) -> bool:
+    """Compare upstreams. A port of the host's network is no slot: another program may take it."""
+    spare = set(known.upstreams) - set(wanted.upstreams)
+    is_covered = set(wanted.upstreams) <= set(known.upstreams)
+    return is_covered and not any(one.startswith("localhost:") for one in spare)
 
 
 def render_caddyfile(sites: Sites, settings: DomainSettings, *, keeps_streams: bool) -> str:
