@@ -222,8 +222,10 @@ prepare_nights() { # updates, undo, backups, jobs, alerts, a domain and a restri
         install /dev/stdin /srv/alerts/cgi-bin/hook
     systemd-run --quiet --unit receiver busybox httpd -f -p 127.0.0.1:8090 -h /srv/alerts
     quietly sampan alerts add http://127.0.0.1:8090/cgi-bin/hook
+    systemctl --quiet enable --now caddy # as its package leaves it
     write_shop 'echo one >/data/index.html' && quietly shop up -d 2>&1
     await shows one
+    equal "$(systemctl is-enabled caddy || true)" disabled
     write_shop 'echo half >/data/index.html; exit 3'
     if quietly shop up -d 2>&1; then fail "a broken update succeeded"; fi
     await shows one

@@ -63,7 +63,9 @@ def lines() -> Iterator[str]:
             yield from ("", f"## {SECTIONS[setting.field]}", "")
             yield from ("| key | default | meaning |", "|---|---|---|")
         about = setting.about + ("" if setting.flag else " (no flag)")
-        if setting.kind in EXAMPLES:
+        if setting.kind in EXAMPLES and (
+            setting.kind is not SettingKind.MAP or "log" in setting.key
+        ):
             about += f": `{json.dumps(EXAMPLES[setting.kind])}`"
         elif setting.kind is SettingKind.LIST:
             about += " (a list)"

@@ -25,7 +25,7 @@ class Site(Place):
 
     def __init__(self, server, name="site", port=8080):
         flags = ("--network", "both", "-p", f"{port}:80", "-p", f"{port}:80/udp")
-        server.start_idle(name, *flags)
+        server.docker("run", "-d", "--name", name, *flags, BUSYBOX, "sleep", "1d")
         super().__init__(Path(f"/proc/{server.inspect(name)['State']['Pid']}/ns/net"))
         self.host, self.port = server, port
         self.sockets = {"tcp": self.serve(), "udp": self.listen(80, "::", UDP)}
