@@ -16,9 +16,11 @@ import signal
 import subprocess
 import sys
 import threading
-from contextlib import nullcontext, suppress
+from contextlib import suppress
 from functools import cache
 from pathlib import Path
+
+from sampan.linux import libc
 
 SAMPAN = Path(sys.executable).with_name("sampan")
 _MODULES = {
@@ -58,7 +60,7 @@ class Fork:
 
     def wait(self, timeout=None):
         if self.returncode is None:  # until its parent is asked, the pid stays the fork's
-            with io.FileIO(os.pidfd_open(self.pid)) as process, select.epoll() as ends:
+            with io.FileIO(libc.pidfd_open(self.pid)) as process, select.epoll() as ends:
                 ends.register(process, select.EPOLLIN)
                 if not ends.poll(timeout):
                     raise subprocess.TimeoutExpired(self.args, timeout)
@@ -103,12 +105,10 @@ def _become(words, log, folder, environment):
 
 if __name__ == "__main__":
     from sampan.cli.main import entry
-    from sampan.lib.tls import skip_roots
 
     signal.signal(signal.SIGINT, signal.SIG_IGN)  # interrupted tests still end their forks
-    with skip_roots() if sys.argv[1] == "daemon" else nullcontext():  # as the program loads them
-        for name in _MODULES[sys.argv[1]]:
-            importlib.import_module(name)
+    for name in _MODULES[sys.argv[1]]:
+        importlib.import_module(name)
     gc.freeze()
     for request in map(json.loads, sys.stdin):
         if isinstance(request, int):

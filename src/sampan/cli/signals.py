@@ -53,7 +53,7 @@ def forward_to(client: Client, container: str) -> None:
             return
 
     for number in _signal.valid_signals():
-        if number not in KEPT and number < _signal.SIGRTMIN:
+        if number not in KEPT and number < getattr(_signal, "SIGRTMIN", _signal.NSIG):
             try:
                 _signal.signal(number, handle)
             except OSError:  # one that the C library keeps for itself

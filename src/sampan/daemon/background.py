@@ -12,6 +12,8 @@ import sys
 from contextlib import suppress
 from pathlib import Path
 
+from sampan.linux import libc
+
 LOG_SIZE = 16 << 20  # a larger log is set aside: daemon.log.1
 
 
@@ -64,7 +66,7 @@ def detach(data_root: Path) -> int | None:
 
 def _wait(ready: socket.socket, child: int) -> bool:
     """Wait for the engine's first answer. Returns False if its process ends before."""
-    process = os.pidfd_open(child)
+    process = libc.pidfd_open(child)
     try:
         while True:
             readable, _, _ = select.select([ready.fileno(), process], [], [])

@@ -39,7 +39,6 @@ from sampan.lib import log as logs
 from sampan.lib.concurrency.tasks import handle_signal, tasks_beside
 from sampan.lib.log import fields
 from sampan.lib.systemd import notify
-from sampan.lib.tls import skip_roots
 from sampan.linux.heap import share_one_heap
 from sampan.linux.privileges import check_nesting, read_privileges
 from sampan.runtime.sealed_programs import SELINUX
@@ -203,8 +202,7 @@ async def _serve(
 ) -> None:
     """Run the daemon until SIGTERM or SIGINT; SIGHUP reloads with the flags `words`."""
     gc.disable()  # what a start makes stays: with a thousand containers, searching it takes seconds
-    with skip_roots():  # each request of the engine has a context of its own
-        from sampan.daemon.wiring import Daemon  # imported once the claims are ours
+    from sampan.daemon.wiring import Daemon  # imported once the claims are ours
 
     stop = asyncio.Event()
     loop = asyncio.get_running_loop()

@@ -4,15 +4,15 @@
 scanner and the encoder of `_json` itself. Decoding keeps the order of members (`inspect` prints
 objects as the engine sent them). Encoding follows Go: no spaces, no escapes outside ASCII;
 `escape_html` writes `<`, `>` and `&` as `\\u003c` and so on, which Go does for whole structs.
+
+`_json` is private: where it is missing or has changed, `json` does the same, only later.
 """
 
 from __future__ import annotations
 
-import _json
-
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Callable, Iterator
     from typing import Any
 
 _BLANK = " \t\r\n"
@@ -31,7 +31,36 @@ class _Context:
     memo: dict[str, str] = {}  # noqa: RUF012 - the C scanner clears it after each value
 
 
-_scan = _json.make_scanner(_Context)  # type: ignore[arg-type]  # duck-typed by the C code
+def _refuse_value(value: object) -> Any:
+    """Raise TypeError for a value that has no JSON form."""
+    raise TypeError(f"{type(value).__name__} has no JSON form")
+
+
+try:
+    import _json
+
+    quote: Callable[[str], str]
+    quote, _quote_ascii = _json.encode_basestring, _json.encode_basestring_ascii
+    _scan: Any = _json.make_scanner(_Context)  # type: ignore[arg-type]  # duck-typed by the C code
+
+    def _write(value: object, sort_keys: bool, only_ascii: bool) -> str:
+        quoting = _quote_ascii if only_ascii else quote
+        settings = (None, _refuse_value, quoting, None, ":", ",", sort_keys, False, True)
+        return "".join(_json.make_encoder(*settings)(value, 0))
+
+    _write(None, False, False)
+except (ImportError, AttributeError, TypeError):
+    import json
+
+    quote, _scan = (
+        json.JSONEncoder(ensure_ascii=False).encode,
+        json.JSONDecoder(strict=False).raw_decode,
+    )
+
+    def _write(value: object, sort_keys: bool, only_ascii: bool) -> str:
+        return json.dumps(
+            value, separators=(",", ":"), sort_keys=sort_keys, ensure_ascii=only_ascii
+        )
 
 
 # SystemError: the scanner's own errors are of the module `json.decoder`, which isn't loaded
@@ -88,25 +117,11 @@ def _decode_line(line: bytes) -> Iterator[Any]:
         position = _skip_blank(text, position)
 
 
-def _refuse_value(value: object) -> Any:
-    """Raise TypeError for a value that has no JSON form."""
-    raise TypeError(f"{type(value).__name__} has no JSON form")
-
-
-def encode(value: object, *, sort_keys: bool = False, escape_html: bool = False) -> str:
+def encode(
+    value: object, *, sort_keys: bool = False, escape_html: bool = False, only_ascii: bool = False
+) -> str:
     """Return compact JSON, as Go's encoding/json writes it."""
-    encoder = _json.make_encoder(
-        None,
-        _refuse_value,
-        _json.encode_basestring,
-        None,
-        ":",
-        ",",
-        sort_keys,
-        False,
-        True,
-    )
-    text = "".join(encoder(value, 0))
+    text = _write(value, sort_keys, only_ascii)
     if escape_html:
         text = text.replace("&", "\\u0026").replace("<", "\\u003c").replace(">", "\\u003e")
     return text

@@ -1,4 +1,4 @@
-"""System calls that Python 3.11 lacks, through ctypes; every failure is an OSError.
+"""System calls that Python 3.11 lacks, or the builds of conda-forge and uv do, through ctypes.
 
 Each function is one system call: it takes the kernel's own arguments, raises OSError (with errno,
 the call's name and the path that it was about) and keeps no state. Calls newer than Linux 5.0 have
@@ -65,16 +65,22 @@ CLONE_NEWNS = 0x20000
 CLONE_NEWUSER = 0x10000000
 CLONE_NEWNET = 0x40000000
 
+# <linux/memfd.h>, <linux/fcntl.h>
+_MFD_CLOEXEC, _MFD_ALLOW_SEALING, MFD_EXEC = 0x01, 0x02, 0x10
+F_ADD_SEALS, ALL_SEALS = 1033, 0xF
+
 _FALLOC_FL_KEEP_SIZE, _FALLOC_FL_PUNCH_HOLE = 0x01, 0x02  # <linux/falloc.h>
 _RENAME_EXCHANGE = 2  # <linux/fs.h>
 
 _CAPABILITY_VERSION, _CAPABILITIES_BYTES = 0x20080522, 24  # <linux/capability.h>: version 3
 
+_NR_PIDFD_SEND_SIGNAL = 424
 _NR_OPEN_TREE = 428
 _NR_MOVE_MOUNT = 429
 _NR_FSOPEN = 430
 _NR_FSCONFIG = 431
 _NR_FSMOUNT = 432
+_NR_PIDFD_OPEN = 434
 _NR_OPENAT2 = 437
 _NR_MOUNT_SETATTR = 442
 
@@ -133,6 +139,24 @@ def punch_hole(descriptor: int, offset: int, size_bytes: int) -> None:
     start, length = ctypes.c_int64(offset), ctypes.c_int64(size_bytes)
     if _libc.fallocate64(descriptor, mode, start, length) < 0:
         _raise("fallocate")
+
+
+def memfd_create(name: str, flags: int = 0) -> int:
+    """Create a file in memory that can be sealed; the descriptor is close-on-exec."""
+    descriptor: int = _libc.memfd_create(
+        os.fsencode(name), flags | _MFD_CLOEXEC | _MFD_ALLOW_SEALING
+    )
+    if descriptor < 0:
+        _raise("memfd_create")
+    return descriptor
+
+
+def pidfd_open(pid: int) -> int:
+    return _syscall("pidfd_open", None, _NR_PIDFD_OPEN, pid, 0)
+
+
+def pidfd_send_signal(descriptor: int, number: int) -> None:
+    _syscall("pidfd_send_signal", None, _NR_PIDFD_SEND_SIGNAL, descriptor, number, None, 0)
 
 
 def unshare(flags: int) -> None:

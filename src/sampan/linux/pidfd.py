@@ -2,8 +2,9 @@
 
 import asyncio
 import os
-import signal
 from typing import Self
+
+from sampan.linux import libc
 
 
 class PidFd:
@@ -15,11 +16,11 @@ class PidFd:
     @classmethod
     def open(cls, pid: int) -> Self:
         """Open a process's descriptor. Raises ProcessLookupError if there's no such process."""
-        return cls(os.pidfd_open(pid))
+        return cls(libc.pidfd_open(pid))
 
     def send_signal(self, number: int) -> None:
         """Send a signal. Raises ProcessLookupError if the process has ended."""
-        signal.pidfd_send_signal(self._fd, number)
+        libc.pidfd_send_signal(self._fd, number)
 
     async def wait(self) -> None:
         """Return once the process has ended."""

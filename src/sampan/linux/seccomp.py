@@ -15,6 +15,7 @@ from typing import Any
 
 from sampan.errors import Internal, Unsupported
 from sampan.lib import needs
+from sampan.linux import libc
 
 # <seccomp.h>
 _ACTIONS = {
@@ -170,7 +171,7 @@ def _add(library: ctypes.CDLL, context: int, rule: dict[str, Any], default: str)
 
 def _export(library: ctypes.CDLL, context: int) -> bytes:
     """Return the seccomp filter as a compiled BPF program."""
-    buffer = os.memfd_create("seccomp", os.MFD_CLOEXEC)
+    buffer = libc.memfd_create("seccomp")
     try:
         failure = library.seccomp_export_bpf(context, buffer)
         if failure:

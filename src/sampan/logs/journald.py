@@ -12,12 +12,12 @@ import socket
 from collections.abc import Mapping
 from typing import Any
 
+from sampan.linux import libc
 from sampan.logs import tags
 from sampan.logs.destinations import SEVERITIES, SocketDestination
 from sampan.logs.queue import QueuedLine
 
 JOURNAL_SOCKET = "/run/systemd/journal/socket"
-_ALL_SEALS = 0xF  # <linux/fcntl.h>
 
 
 def make_settings(options: Mapping[str, str], facts: tags.LogTagFacts) -> dict[str, Any]:
@@ -65,8 +65,8 @@ class JournaldDestination(SocketDestination):
 
     def send_large(self, sock: socket.socket, message: bytes) -> None:
         """Pass a message that is too large for a datagram as a sealed memory file."""
-        with os.fdopen(os.memfd_create("journal-entry", os.MFD_ALLOW_SEALING), "wb") as file:
+        with os.fdopen(libc.memfd_create("journal-entry"), "wb") as file:
             file.write(message)
             file.flush()
-            fcntl.fcntl(file, fcntl.F_ADD_SEALS, _ALL_SEALS)
+            fcntl.fcntl(file, libc.F_ADD_SEALS, libc.ALL_SEALS)
             socket.send_fds(sock, [b""], [file.fileno()])

@@ -67,7 +67,7 @@ def _join(netns: Path) -> bool:
     folder = Path.cwd()
     for pid in sorted(members, key=lambda pid: read_start_tick(pid) or 0):
         with suppress(ProcessLookupError):
-            process = os.pidfd_open(pid)
+            process = libc.pidfd_open(pid)
             try:
                 libc.setns(process, libc.CLONE_NEWUSER | libc.CLONE_NEWNS)
             finally:

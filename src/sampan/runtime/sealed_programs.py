@@ -17,10 +17,9 @@ from contextlib import suppress
 from pathlib import Path
 
 from sampan.lib.atomicfile import write_all
+from sampan.linux import libc
 
-SEALS = fcntl.F_SEAL_SEAL | fcntl.F_SEAL_SHRINK | fcntl.F_SEAL_GROW | fcntl.F_SEAL_WRITE
 SELINUX = Path("/sys/fs/selinux/enforce")
-_MFD_EXEC = 0x10  # Linux 6.3
 _ELF = b"\x7fELF"
 
 
@@ -67,7 +66,7 @@ def _seal(path: str) -> int | None:
         return None
     try:
         write_all(writable, program)
-        fcntl.fcntl(writable, fcntl.F_ADD_SEALS, SEALS)
+        fcntl.fcntl(writable, libc.F_ADD_SEALS, libc.ALL_SEALS)
         # what is open for writing can't be executed, sealed or not
         return os.open(f"/proc/self/fd/{writable}", os.O_RDONLY | os.O_CLOEXEC)
     except OSError:
@@ -77,7 +76,6 @@ def _seal(path: str) -> int | None:
 
 
 def _create_memory_file(name: str) -> int:
-    flags = os.MFD_CLOEXEC | os.MFD_ALLOW_SEALING
-    with suppress(OSError):  # EINVAL: an older kernel, where all are executable
-        return os.memfd_create(name, flags | _MFD_EXEC)
-    return os.memfd_create(name, flags)
+    with suppress(OSError):  # EINVAL: a kernel before 6.3, where all are executable
+        return libc.memfd_create(name, libc.MFD_EXEC)
+    return libc.memfd_create(name)

@@ -16,6 +16,7 @@ from collections.abc import Iterable, Sequence
 from pathlib import Path
 
 from sampan.errors import Conflict, Unavailable
+from sampan.linux import libc
 from sampan.linux.net import rtmessages
 from sampan.linux.net.netlink import Netlink
 from sampan.setup.service import run
@@ -117,9 +118,9 @@ def _find_installed(units: Sequence[str]) -> Sequence[str]:
 
 def _end(pid: int) -> None:
     """Send SIGTERM to the process and wait for its end. Raises StillRuns."""
-    held = os.pidfd_open(pid)
+    held = libc.pidfd_open(pid)
     try:
-        signal.pidfd_send_signal(held, signal.SIGTERM)
+        libc.pidfd_send_signal(held, signal.SIGTERM)
         if not select.select([held], [], [], _STOP_S)[0]:
             raise StillRuns(pid)
     finally:

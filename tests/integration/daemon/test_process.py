@@ -14,6 +14,7 @@ import pytest
 from integration.harness import PATIENCE, SAMPAN, eventually
 from programs import program
 from sampan.daemon.background import LOG_SIZE
+from sampan.linux import libc
 
 DAEMON = (sys.executable, "-m", "sampan.daemon")
 
@@ -95,7 +96,7 @@ def test_detached_daemon_answers_when_the_command_returns(tmp_path):
         os.kill(pid, signal.SIGHUP)
         eventually((tmp_path / "data/daemon.log.1").exists)
     finally:
-        process = os.pidfd_open(pid)
+        process = libc.pidfd_open(pid)
         os.kill(pid, signal.SIGTERM)
         assert select.select([process], [], [], 60)[0]
         os.close(process)

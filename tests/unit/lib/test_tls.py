@@ -5,7 +5,7 @@ import subprocess
 
 import pytest
 
-from sampan.lib.tls import client_context, skip_roots
+from sampan.lib.tls import client_context
 
 
 @pytest.fixture
@@ -51,16 +51,3 @@ def test_a_ca_without_key_usage_will_do_whatever_pythons_default_is(files, monke
     shake_hands(client_context(files / "ca.pem"), server)
     with pytest.raises(ssl.SSLCertVerificationError):  # certificates are still checked
         shake_hands(client_context(), server)
-
-
-def test_contexts_without_roots_are_for_a_while_only(files, monkeypatch):
-    monkeypatch.setenv("SSL_CERT_FILE", str(files / "ca.pem"))
-
-    def count_roots():
-        return ssl.create_default_context().cert_store_stats()["x509_ca"]
-
-    before = count_roots()
-    assert before
-    with skip_roots():
-        assert count_roots() == 0
-    assert count_roots() == before

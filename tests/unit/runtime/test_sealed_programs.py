@@ -7,7 +7,8 @@ import subprocess
 
 import pytest
 
-from sampan.runtime.sealed_programs import SEALS, SealedPrograms
+from sampan.linux import libc
+from sampan.runtime.sealed_programs import SealedPrograms
 
 
 @pytest.fixture
@@ -24,7 +25,7 @@ def sealed(tmp_path):
 
 def test_a_copy_is_executable_and_can_never_be_changed(sealed, crun):
     descriptor = sealed.descriptor(crun)
-    assert fcntl.fcntl(descriptor, fcntl.F_GET_SEALS) == SEALS
+    assert fcntl.fcntl(descriptor, libc.F_ADD_SEALS + 1) == libc.ALL_SEALS  # F_GET_SEALS
     assert subprocess.run([f"/proc/{os.getpid()}/fd/{descriptor}"], check=False).returncode == 0
     again = os.open(f"/proc/self/fd/{descriptor}", os.O_RDWR)
     with pytest.raises(PermissionError):

@@ -53,9 +53,6 @@ class TaskGroup(asyncio.TaskGroup):
     failure would go on for ever.
     """
 
-    _parent_cancel_requested: bool  # asyncio's own
-    _parent_task: asyncio.Task[object]
-
     async def __aenter__(self) -> Self:
         self._cancelled_before = _count_cancellations()
         return await super().__aenter__()
@@ -66,42 +63,50 @@ class TaskGroup(asyncio.TaskGroup):
         error: BaseException | None,
         trace: TracebackType | None,
     ) -> None:
-        had_cancelled = self._parent_cancel_requested
+        had_cancelled = self._has_cancelled_parent()
         try:
             await super().__aexit__(kind, error, trace)
         except BaseExceptionGroup:
             # A task that fails after the body cancels its parent, which asyncio doesn't take back.
-            if sys.version_info < (3, 13) and self._parent_cancel_requested and not had_cancelled:
-                self._parent_task.uncancel()
+            if (
+                self._has_cancelled_parent()
+                and not had_cancelled
+                and (task := asyncio.current_task())
+            ):
+                task.uncancel()
             if _count_cancellations() > self._cancelled_before:
                 raise asyncio.CancelledError from None
             raise
 
-
-class _Timeout(asyncio.Timeout):  # type: ignore[misc]  # asyncio marks it as final
-    """A time limit that also works in a task that was cancelled and is cleaning up.
-
-    Before Python 3.11.3 (Debian 12 has 3.11.2) asyncio's raises CancelledError there instead of
-    TimeoutError, which skips the rest of the clean-up.
-    """
-
-    async def __aenter__(self) -> asyncio.Timeout:
-        self._cancelled_before = _count_cancellations()
-        return await super().__aenter__()
-
-    async def __aexit__(
-        self,
-        kind: type[BaseException] | None,
-        error: BaseException | None,
-        trace: TracebackType | None,
-    ) -> None:
-        await super().__aexit__(kind, error, trace)
-        is_only_late = self.expired() and _count_cancellations() <= self._cancelled_before
-        if is_only_late and kind is asyncio.CancelledError:
-            raise TimeoutError from error
+    def _has_cancelled_parent(self) -> bool:
+        """Read a private field of asyncio, but only in the Pythons that have the fault."""
+        return sys.version_info < (3, 13) and getattr(self, "_parent_cancel_requested", False)
 
 
 if sys.version_info < (3, 11, 3):
+
+    class _Timeout(asyncio.Timeout):  # type: ignore[misc]  # asyncio marks it as final
+        """A time limit that also works in a task that was cancelled and is cleaning up.
+
+        In these Pythons (Debian 12 has 3.11.2) asyncio's raises CancelledError there instead of
+        TimeoutError, which skips the rest of the clean-up.
+        """
+
+        async def __aenter__(self) -> asyncio.Timeout:
+            self._cancelled_before = _count_cancellations()
+            return await super().__aenter__()
+
+        async def __aexit__(
+            self,
+            kind: type[BaseException] | None,
+            error: BaseException | None,
+            trace: TracebackType | None,
+        ) -> None:
+            await super().__aexit__(kind, error, trace)
+            is_only_late = self.expired() and _count_cancellations() <= self._cancelled_before
+            if is_only_late and kind is asyncio.CancelledError:
+                raise TimeoutError from error
+
     asyncio.timeouts.Timeout = _Timeout  # type: ignore[misc]  # what `asyncio.timeout` makes
 
 

@@ -19,6 +19,7 @@ from typing import Any
 
 from sampan.errors import Unavailable, Unsupported
 from sampan.lib.log import fields
+from sampan.linux import libc
 from sampan.network.ports.portmap import PortReservations, Reservation
 from sampan.network.rootless.keeper import MESSAGE_BYTES, PortKey
 
@@ -109,7 +110,7 @@ class KeptPorts(PortReservations):
 
     def _signal(self, number: int) -> None:
         with suppress(OSError):
-            signal.pidfd_send_signal(self._pidfd, number)
+            libc.pidfd_send_signal(self._pidfd, number)
 
     # --- the thread --------------------------------------------------------------------------
 
@@ -143,7 +144,7 @@ class KeptPorts(PortReservations):
             self._start()
             self._channel.connect(str(self._socket))
         pid, self._problem = self._ask("hello")
-        self._pidfd = os.pidfd_open(pid)
+        self._pidfd = libc.pidfd_open(pid)
         self._channel.settimeout(ANSWER_S)
         for key, target in self._targets.items():
             if number := self._ask("hold", *key)[0]:

@@ -13,6 +13,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from sampan.lib import needs
+from sampan.linux import libc
 from sampan.linux.net.netlink import Netlink
 
 RETRY_S, LONGEST_RETRY_S = 1.0, 30.0
@@ -63,7 +64,11 @@ class Uplink:
         setpriv = needs.SETPRIV.find()
         tied = [setpriv, "--pdeathsig", "KILL"] if setpriv else []
         process = await self._on_host(lambda: subprocess.Popen([*tied, name, *words]))
-        loop, ended, pidfd = asyncio.get_running_loop(), asyncio.Event(), os.pidfd_open(process.pid)
+        loop, ended, pidfd = (
+            asyncio.get_running_loop(),
+            asyncio.Event(),
+            libc.pidfd_open(process.pid),
+        )
         loop.add_reader(pidfd, ended.set)
         try:
             if not await _await_route(ended):

@@ -9,10 +9,10 @@ rotated (rotation.py) before the next record.
 
 from __future__ import annotations
 
-import _json
 import os
 import time
 
+from sampan.lib.jsontext import quote
 from sampan.runtime.monitor.lines import LINE_BYTES, has_long_line, split_long
 from sampan.runtime.monitor.rotation import LogRotator
 
@@ -63,13 +63,13 @@ def _is_utf8(text: bytes) -> bool:
 def _escape(text: str, between: str) -> str:
     """Escape the text for a JSON string, with `between` in place of each newline."""
     if _NEWLINE in text:
-        return between.join(_json.encode_basestring(line)[1:-1] for line in text.split("\n"))
-    return _json.encode_basestring(text.replace("\n", _NEWLINE))[1:-1].replace(_NEWLINE, between)
+        return between.join(quote(line)[1:-1] for line in text.split("\n"))
+    return quote(text.replace("\n", _NEWLINE))[1:-1].replace(_NEWLINE, between)
 
 
 def encode_record(text: bytes, tail: str) -> bytes:
     """Encode text, with or without a final newline, as one JSON record that ends in `tail`."""
-    body = _json.encode_basestring(text.decode("utf-8", "replace"))
+    body = quote(text.decode("utf-8", "replace"))
     return f'{{"log":{body[:-1]}{tail}'.encode("utf-8", "replace")
 
 
