@@ -363,6 +363,14 @@ def idle_memory(engine, scratch):
     yield lambda: Figure(engine.memory_mib())
 
 
+@workload(1.5, ("dockerd",), rounds=3)
+def idle_manager(engine, scratch):
+    """10 s of a swarm's only manager without services"""
+    engine.docker("swarm", "init", "--advertise-addr=127.0.0.1")
+    yield lambda: engine.time(lambda: time.sleep(10))
+    engine.docker("swarm", "leave", "--force")
+
+
 @workload(3.1, rounds=1)  # 0.8 MiB, beside a program in C
 def memory_per_container(engine, scratch):
     """each of 20 running containers"""

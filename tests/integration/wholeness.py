@@ -125,8 +125,8 @@ def _containers(engine: Engine, containers: set[str], running: set[str]) -> Iter
     for state in (execution / "oci").glob("*/*"):
         if state.name not in running:
             yield f"runtime state of nobody {state}"
-    for group in CGROUPS.glob(f"*/sampan-{engine.tag}/*"):
-        if group.is_dir() and group.name not in {*running, "monitors"}:
+    for group in CGROUPS.glob(f"*/sampan-{engine.tag}/**/"):
+        if group.name not in {*running, f"sampan-{engine.tag}", "docker", "monitors"}:
             yield f"cgroup of nobody {group}"
     # as many veth ends as endpoints; the kernel needs a moment to remove one
     ends = [path.name for path in Path("/sys/class/net").glob(f"sv{engine.tag}*")]

@@ -91,5 +91,7 @@ def derive(config: DaemonConfig) -> Instance:
 
 
 def _is_dockers(data_root: Path) -> bool:
-    """Return whether the folder has Docker's data and no database of ours beside it."""
-    return (data_root / "image" / "overlay2").is_dir() and not (data_root / DATABASE).exists()
+    """Return whether the folder has Docker's data and none of ours beside it."""
+    images = data_root / "image" / "overlay2"
+    is_ours = (data_root / DATABASE).exists() or (images / "layerdb" / "mounts").is_symlink()
+    return images.is_dir() and not is_ours

@@ -17,6 +17,7 @@ from sampan.server.routers.networks import NetworksBackend
 from sampan.swarm.control.control import ManagerApi
 from sampan.swarm.control.networks import NameInUse, is_selected, view_network
 from sampan.swarm.control.references import NODE_NETWORKS
+from sampan.swarm.control.refusals import Ambiguous
 from sampan.swarm.model import Network
 from sampan.swarm.store.interface import ObjectMissing
 from sampan.wire.filters import Filters
@@ -61,7 +62,7 @@ class AllNetworks:
         return [*shared, *(each for each in found if each.Scope != SWARM)]
 
     async def inspect(self, text: str, *, scope: str = "", verbose: bool = False) -> NetworkView:
-        network = None if scope == "local" else self._find(text)
+        network = None if scope == "local" else await self._find(text, scope)
         if network is not None:
             shared = await self._view_shared(network)
             return self._swarm.control.networks.add_details(shared, network, verbose=verbose)
@@ -92,17 +93,23 @@ class AllNetworks:
         return any(each.Name == name and each.Scope != SWARM for each in found)
 
     async def remove(self, text: str) -> None:
-        network = self._find(text)
+        network = await self._find(text)
         if network is None:
             await self._local.remove(text)
         else:
             await self._swarm.control.networks.remove(network)
 
-    def _find(self, text: str) -> Network | None:
-        """Return the swarm's network with this id, name or id prefix; None also on a worker."""
+    async def _find(self, text: str, scope: str = "") -> Network | None:
+        """Return the swarm's network with this id, name or id prefix; None also on a worker.
+
+        Raises Ambiguous if this node had the name before another manager gave it to an overlay.
+        """
         control = self._find_control()
         with suppress(ObjectMissing):
-            return control.networks.find(text) if control else None
+            found = control.networks.find(text) if control else None
+            if found and found.name == text and not scope and await self._has_local(text):
+                raise Ambiguous("network", text, 2)
+            return found
         return None
 
     async def prune(self, filters: Filters) -> NetworksPruned:

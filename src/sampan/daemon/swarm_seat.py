@@ -103,6 +103,14 @@ class SwarmSeat:
         """Wrap the node's networks in a backend that adds the swarm's, if there is one."""
         return _Networks(self, local)
 
+    def has_network(self, name: str) -> bool:
+        """Return whether this is a manager whose swarm has a network of this name."""
+        with suppress(SampanError):
+            return bool(self._taken) and any(
+                one.name == name for one in self.control.networks.all()
+            )
+        return False
+
     def find_networks(self, local: NetworksBackend) -> NetworksBackend:
         """Return the backend for the node's networks and, if it is loaded, the swarm's."""
         return self._taken.networks(local) if self._taken else local
@@ -161,6 +169,7 @@ class _Networks:
     async def create(self, request: NetworkCreate) -> NetworkCreated:
         if is_for_swarm(request):
             await self._seat.take()  # the refusal is the swarm's, too
+        await self._seat.refresh()  # another manager may just have given the name away
         return await self._all().create(request)
 
     async def remove(self, text: str) -> None:

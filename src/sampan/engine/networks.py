@@ -4,7 +4,7 @@ The networks themselves belong to `network.service.NetworkService`. Containers a
 disconnected in `engine.containers.run.connect`.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, nullcontext
 from ipaddress import ip_network
 
@@ -16,7 +16,7 @@ from sampan.engine.containers.registry import ContainerRegistry
 from sampan.engine.events import EventLog
 from sampan.engine.trash.rules import NETWORK
 from sampan.engine.trash.store import Trash, plan_entry
-from sampan.errors import Denied, InvalidArgument, NotFound
+from sampan.errors import AlreadyExists, Denied, InvalidArgument, NotFound
 from sampan.lib.go import gotime
 from sampan.lib.structs import Collaborator
 from sampan.network.model import (
@@ -58,17 +58,23 @@ class LocalNetworks(Collaborator, kw_only=True):
     containers: ContainerRegistry
     events: EventLog
     trash: Trash | None = None
+    is_in_swarm: Callable[[str], bool] = lambda _: False  # the name of a network
 
     async def create(self, request: NetworkCreate) -> NetworkCreated:
         """Create a network. Raises Conflict for a name in use, InvalidArgument."""
         if not request.Name.strip():
             raise InvalidArgument("network name can not be empty")
         check_length("network name", request.Name)
+        self._check_not_in_swarm(request.Name.strip())
         defaults = self.service.default_options(request.Driver or BRIDGE)
         network = await self.service.create(_make_spec(request, defaults))
         self._publish("create", network)
         warnings = await self.service.list_warnings(network)
         return NetworkCreated(Id=network.id, Warning="; ".join(warnings))
+
+    def _check_not_in_swarm(self, name: str) -> None:
+        if self.is_in_swarm(name):
+            raise AlreadyExists(f"network with name {name} already exists")
 
     async def inspect(self, text: str, *, scope: str = "", verbose: bool = False) -> NetworkView:
         network = await self.service.get(text)
@@ -115,6 +121,7 @@ class LocalNetworks(Collaborator, kw_only=True):
 
     async def recreate(self, was: LocalNetwork, name: str) -> Sequence[str]:
         """Make a removed network again, with new subnets if its own are taken; return warnings."""
+        self._check_not_in_swarm(name)
         spec = NetworkSpec(**{name: getattr(was, name) for name in NetworkSpec.__struct_fields__})
         if was.config_from:
             spec = NetworkSpec(

@@ -210,8 +210,15 @@ class SandboxController:
         note = partial(self._unsettled.note, container_id) if is_noted else lambda _: None
         with ExitStack() as undo:
             if network.addressed:
+                others = self.containers_on(network.id).values()
                 endpoint = self._attachments.attach(
-                    found.path, present, network, endpoint, request, announce=note
+                    found.path,
+                    present,
+                    network,
+                    endpoint,
+                    request,
+                    announce=note,
+                    neighbours=others,
                 )
                 undo.callback(self._attachments.withdraw, found.path, present, endpoint)
             undo.callback(self._forget, found, endpoint)

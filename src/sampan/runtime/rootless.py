@@ -9,7 +9,6 @@ The control group that is delegated to the account is mounted over /sys/fs/cgrou
 and the runtime then find a tree of their own. All of this needs a process without threads.
 """
 
-import errno
 import os
 import shlex
 import shutil
@@ -39,12 +38,7 @@ _SCOPE_CALL = (
 
 class NoUserNamespaces(Unsupported):
     def __init__(self, error: OSError) -> None:
-        hint = (
-            "as root: sysctl user.max_user_namespaces=28633"
-            if error.errno == errno.ENOSPC
-            else "as root: sysctl kernel.unprivileged_userns_clone=1 (Debian) or"
-            " kernel.apparmor_restrict_unprivileged_userns=0 (Ubuntu); in LXC, turn nesting on"
-        )
+        hint = "`sampan setup --rootless` says how root opens them; in LXC, turn nesting on"
         super().__init__(f"this account may not use user namespaces: {error.strerror}", hint=hint)
 
 

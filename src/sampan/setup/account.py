@@ -1,6 +1,8 @@
 """Check what a rootless engine needs of an ordinary account."""
 
 import os
+import shlex
+import sys
 from pathlib import Path
 
 from sampan.errors import Unsupported
@@ -9,14 +11,15 @@ from sampan.linux.sysctl import read_sysctl
 from sampan.network.rootless.uplink import TUN
 from sampan.runtime.subids import USUAL_COUNT, find_own_ids
 from sampan.setup.findings import Finding, FindingStatus
+from sampan.setup.service import find_own_command
 
 _CONTROLLERS = ("cpu", "cpuset", "io", "memory", "pids")
 # settings that close user namespaces: the value that does, and one that opens them
 _CLOSING = {
     "user.max_user_namespaces": ("0", "28633"),
     "kernel.unprivileged_userns_clone": ("0", "1"),  # Debian's
-    "kernel.apparmor_restrict_unprivileged_userns": ("1", "0"),  # Ubuntu's
 }
+_BY_APPARMOR = "kernel.apparmor_restrict_unprivileged_userns"  # Ubuntu's
 
 
 def check_account() -> list[Finding]:
@@ -44,18 +47,27 @@ def _check_ids() -> Finding:
 def _check_namespaces() -> Finding:
     """Report settings that close user namespaces; the trial decides, as a profile may exempt us."""
     closed = [
-        f"{name}={opening}"
+        f"echo {name}={opening} >>/etc/sysctl.d/60-sampan.conf; sysctl --system"
         for name, (closing, opening) in _CLOSING.items()
-        if Path("/proc/sys", path := name.replace(".", "/")).exists()
-        and read_sysctl(path) == closing
+        if _read_setting(name) == closing
     ]
+    if _read_setting(_BY_APPARMOR) == "1":  # exempt this program alone, and for good
+        program = Path(find_own_command(sys.argv[0], sys.executable)[0]).resolve()
+        profile = f'abi <abi/4.0>, profile sampan "{program}" flags=(unconfined) {{ userns, }}'
+        path = "/etc/apparmor.d/sampan"
+        closed.append(f"echo {shlex.quote(profile)} >{path}; apparmor_parser -r {path}")
     return Finding(
         name="user namespaces",
         status=FindingStatus.OPTIONAL if closed else FindingStatus.OK,
         found="restricted" if closed else "allowed",
         why="the engine is root in one",
-        remedy=f"as root: sysctl {' '.join(closed)}" if closed else "",
+        remedy=f"as root: {'; '.join(closed)}" if closed else "",
     )
+
+
+def _read_setting(name: str) -> str:
+    path = name.replace(".", "/")
+    return read_sysctl(path) if Path("/proc/sys", path).exists() else ""
 
 
 def _check_tun() -> Finding:

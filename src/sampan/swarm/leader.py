@@ -1,7 +1,8 @@
 """Follows which manager leads, and runs the leader's components there.
 
-The leader is the manager whose etcd member leads: asked of the own member ten times a second. Where
-the etcd isn't the managers' own, it is the one that etcd.election chose. Its components
+The leader is the manager whose etcd member leads: asked of the own member ten times a second during
+an election, and seldom otherwise. Where the etcd isn't the managers' own, it is the one that
+etcd.election chose. Its components
 (orchestrators, allocator, scheduler, role changes ...) run for as long as it leads. For a moment
 two managers may believe to lead; that does no harm: every write compares revisions, and tasks that
 both make have the same id (orchestrator/tasks.py).
@@ -97,14 +98,19 @@ async def _keep_running(component: SwarmComponent, name: str) -> None:
 
 
 class Leadership:
-    """Starts and stops the leader's components. `status` is None while etcd doesn't answer."""
+    """Starts and stops the leader's components. `status` is None while etcd doesn't answer.
+
+    `rest` waits for as long as a known leader is unlikely to have changed.
+    """
 
     def __init__(
         self,
         members: Roster,
         components: Callable[[], Sequence[SwarmComponent]],
         hand_over: Callable[[], Awaitable[None]],
+        rest: Callable[[], Awaitable[None]] | None = None,
     ) -> None:
+        self._rest = rest
         self.status: EtcdStatus | None = None
         self._members = members
         self._components = components
@@ -141,6 +147,9 @@ class Leadership:
                         await self._hand_over()
                     led = False
                 await asyncio.sleep(self._members.period_s)
+                if self._rest and self.leader and led == self.leads:
+                    await self._rest()
+                    led_at = asyncio.get_running_loop().time()  # the grace begins now
         finally:
             self.status = None
             await crew.stop()

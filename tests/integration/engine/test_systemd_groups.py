@@ -121,7 +121,7 @@ def test_containers_of_another_driver_go_on(scoped):
     assert "sleep 600" in scoped.docker("top", "cc").stdout
     assert scoped.docker("exec", "cc", "echo", "ok").stdout == "ok\n"
     scoped.docker("restart", "-t", "0", "cc")
-    assert group_of(scoped, "cc").parent == UNIFIED / f"sampan-{scoped.tag}"
+    assert group_of(scoped, "cc").parent == UNIFIED / f"sampan-{scoped.tag}/docker"
     wait_until_gone(group.name)
     scoped.options = BY_SYSTEMD
     scoped.restart()

@@ -84,3 +84,20 @@ async def test_a_leader_that_can_write_nothing_gives_up_its_lead():
     await asyncio.sleep(2 * STUCK_NS / NANOS)
     assert len(handed) == 1
     await cancel_all([task])
+
+
+async def test_it_rests_only_while_a_leader_is_known():
+    roster, news = _Roster(), asyncio.Event()
+    leadership = Leadership(roster, list, _refuse, news.wait)
+    task = asyncio.create_task(leadership.run())
+    await asyncio.sleep(1)
+    roster.leader = ""
+    await asyncio.sleep(60)
+    assert leadership.leads
+    news.set()
+    news.clear()
+    await asyncio.sleep(1)
+    roster.leader = "other"
+    await asyncio.sleep(0.2)
+    assert leadership.leader == "other"
+    await cancel_all([task])

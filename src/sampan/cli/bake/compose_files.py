@@ -25,13 +25,14 @@ def read_services(names: list[str], environment: Mapping[str, str]) -> dict[str,
         assert service.build is not None
         labels = target.pop("labels", {}).items()
         target["labels"] = {k: v for k, v in labels if not k.startswith(_COMPOSE_LABELS)}
-        target["tags"] = list(service.build.tags) or [service.image]
+        target["tags"] = list(service.build.tags)
         target.pop("output", None)
         if target.get("dockerfile", "").startswith("/"):  # else inline, or in a remote context
             target["dockerfile"] = os.path.relpath(target["dockerfile"], target["context"])
         target["context"] = _make_relative(target["context"])
         target |= _list_limits(service.build)
         _add_x_bake(target, service.build.extensions.get("x-bake") or {})
+        target["tags"] = target["tags"] or [service.image]
         found[name.replace(".", "_")] = target
     return found
 

@@ -2,6 +2,7 @@
 
     <data-root>/containers/<id>/          home: kept until the container is removed
         <id>-json.log  hostname  hosts  resolv.conf
+        mount-id  diff                    for tools that read Docker's folders (run/rootfs.py)
     <exec-root>/tasks/<id>/               the running task's folder (runtime.tasks)
         bundle/config.json                the OCI runtime's input
     <exec-root>/rootfs/<id>               mount point of the root file system
@@ -86,7 +87,8 @@ class ContainerPaths(Struct, frozen=True):
         """Return the control group for the next start; a running task may have another."""
         if self.by_systemd and not parent:
             parent = scopes.DEFAULT_SLICE
-        return self.step_cgroup(identifier, parent)
+        # Netdata and others know containers by `docker/ID` in the path
+        return self.step_cgroup(identifier, parent or f"{self.cgroup_parent}/docker")
 
     def step_cgroup(self, name: str, parent: str) -> str:
         """Return the control group of a build step: a scope only if `parent` is a slice."""

@@ -14,6 +14,7 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
+from sampan.errors import Conflict
 from sampan.lib.concurrency.cleanup import attempt
 from sampan.lib.log import fields
 from sampan.linux.net import rtmessages
@@ -29,6 +30,7 @@ from sampan.network.model import (
     BRIDGE,
     DEFAULT_GATEWAY_AUX,
     IPVLAN,
+    OVERLAY,
     EndpointRequest,
     LocalNetwork,
     NetworkSettings,
@@ -64,17 +66,18 @@ class EndpointDevices:
         request: EndpointRequest,
         *,
         announce: Callable[[SandboxEndpoint], None] = lambda _: None,
+        neighbours: Iterable[SandboxEndpoint] = (),
     ) -> SandboxEndpoint:
         """Give the endpoint addresses and an interface in the sandbox at `path`, and return it
         completed.
 
-        `announce` hears of it before the kernel does.
+        `announce` hears of it before the kernel does. `neighbours` are the network's endpoints.
         """
         self._provisioner.get_uplink_index(network)  # a network that isn't set up has no addresses
         before = endpoints.list_default_routes(present)
         with ExitStack() as undo:
             endpoint = self._assign_addresses(undo, network, endpoint, request)
-            mac = request.mac or bridge.derive_mac(endpoint.ipv4)
+            mac = _choose_mac(network, request.mac, endpoint.ipv4, neighbours)
             endpoint = replace(
                 endpoint,
                 interface=endpoints.choose_interface_name(present, network, request),
@@ -226,6 +229,27 @@ class EndpointDevices:
         if link is not None and link.master != index:
             port = sandbox.make_port_request(network, link.name)
             self._netlink.execute(rtmessages.set_master(link.index, index), port)
+
+
+def _choose_mac(
+    network: LocalNetwork, asked: str, ipv4: str, neighbours: Iterable[SandboxEndpoint]
+) -> str:
+    """Return a MAC address that no neighbour has. Raises Conflict if one has the `asked` one.
+
+    One of our own form was most likely copied from `inspect`, so another will do.
+    """
+    is_ours = not asked or asked.startswith("02:42:")
+    if is_ours and network.driver == OVERLAY:  # other nodes derive it from the address
+        return bridge.derive_mac(ipv4)
+    holders = {one.mac: one.container_name for one in neighbours}
+    mac = asked or bridge.derive_mac(ipv4)
+    if mac in holders and not is_ours:
+        raise Conflict(f"container {holders[mac]} has the MAC address {mac} in {network.name}")
+    if mac in holders and asked:
+        log.warning(fields("endpoint.mac_in_use", mac=mac, container=holders[mac]))
+    while mac in holders:
+        mac = bridge.derive_mac("")
+    return mac
 
 
 def _choose_gateway(network: LocalNetwork, version: int) -> str:

@@ -21,6 +21,7 @@ from sampan.network.overlay.silence import Silence
 log = logging.getLogger(__name__)
 
 PERIOD_S = 1.0
+LONE_PERIOD_S = 4.0  # without other nodes
 AT_ONCE = 64  # in a larger swarm each node is asked less often
 
 _ECHO, _REPLY = 8, 0
@@ -56,7 +57,7 @@ class NodeWatch:
             answered = await self._ask(asked) if asked else None
             before = self._silence.silent
             if answered is None:
-                await asyncio.sleep(PERIOD_S)
+                await asyncio.sleep(PERIOD_S if nodes else LONE_PERIOD_S)
                 self._silence.keep(())  # then what managers say counts alone
             else:
                 self._silence.keep(nodes)

@@ -34,7 +34,7 @@ from sampan.swarm.store.tables import Tables
 log = logging.getLogger(__name__)
 
 PERIOD_NS = 5 * NANOS  # swarmkit's default
-EXPIRY_CHECK_NS = NANOS // 4
+EXPIRY_CHECK_NS = NANOS // 4  # at most so often, and at least once a period
 CATCH_UP_S = 10.0  # a replica that is behind what the node has been told
 POLL_NS = NANOS // 50
 FAREWELL_S = 1.0
@@ -89,7 +89,8 @@ class NodeDispatcher:
         """Send nodes away while this manager's etcd is silent: they would get no new tasks here."""
         silent_s = 0
         while True:
-            await self._clock.sleep(NANOS)
+            is_calm = not silent_s and not self.settling.others()  # there is nowhere to send them
+            await self._clock.sleep(PERIOD_NS if is_calm else NANOS)
             silent_s = silent_s + 1 if self._is_store_silent() else 0
             if silent_s >= SILENT_STORE_S and self._sessions:
                 log.warning(fields("dispatcher.store_silent", nodes=len(self._sessions)))
@@ -259,7 +260,10 @@ class NodeDispatcher:
     async def _expire(self) -> None:
         """Periodically end the sessions whose heartbeats are overdue, until cancelled."""
         while True:
-            stall_ns = await measure_stall_ns(self._clock, EXPIRY_CHECK_NS)
+            now_ns = self._clock.monotonic_ns()
+            lefts = (one.expires_ns - now_ns for one in self._sessions.values())
+            left_ns = min([get_period_ns(self._store.tables), PERIOD_NS, *lefts])
+            stall_ns = await measure_stall_ns(self._clock, max(left_ns, EXPIRY_CHECK_NS))
             for session in list(self._sessions.values()):
                 session.expires_ns += stall_ns
                 if session.expires_ns <= self._clock.monotonic_ns():

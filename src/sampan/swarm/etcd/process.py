@@ -9,7 +9,8 @@ etcd reads certificate and key anew for each connection, the CA only at its star
 
     data_dir/member/   etcd's own; its presence means that the member has been in a cluster
 
-The intervals suit managers within a few milliseconds of each other.
+The intervals suit managers within a few milliseconds of each other. A member that starts alone has
+nobody to miss, so it ticks more slowly, and is restarted before a second one joins (`quicken`).
 """
 
 import asyncio
@@ -23,6 +24,7 @@ from pathlib import Path
 
 import msgspec
 from msgspec import Struct, field
+from msgspec.structs import replace
 
 from sampan.errors import Unsupported
 from sampan.lib.log import fields
@@ -31,14 +33,17 @@ from sampan.lib.needs import ETCD, SETPRIV, Need
 log = logging.getLogger(__name__)
 
 HEARTBEAT_MS, ELECTION_MS = 50, 300
+LONE_HEARTBEAT_MS, LONE_ELECTION_MS = 150, 750
 MAX_TXN_OPS = 4096
 MAX_REQUEST_BYTES = 16 << 20
 QUOTA_BYTES = 2 << 30
 FIRST_PAUSE_S, LONGEST_PAUSE_S = 0.1, 3.0
 SETTLED_S = 3.0  # what can't go on ends sooner
 STOP_S = 5.0
+UNREST_S = 1.0  # after a word about a leader, its status may still change
 OLDEST, NEWEST = (3, 4), (99, 0)
 ROLE_NAME = "swarm-manager"  # a DNS name in every manager's certificate
+_HARMLESS = re.compile(r'\{"level":"(info|warn)"')
 
 
 class EtcdMissing(Unsupported):
@@ -67,6 +72,7 @@ class MemberSettings(Struct, frozen=True):
     joins: bool = False  # a cluster that runs
     token: str = "sampan"  # noqa: S105 - keeps clusters apart, no secret
     tls: NodeTlsFiles | None = None
+    is_alone: bool = False  # at its start
 
     @property
     def scheme(self) -> str:
@@ -138,8 +144,8 @@ def make_arguments(
         "initial-cluster": ",".join(f"{name}={url}" for name, url in initial.items()),
         "initial-cluster-state": "existing" if settings.joins else "new",
         "initial-cluster-token": settings.token,
-        "heartbeat-interval": HEARTBEAT_MS,
-        "election-timeout": ELECTION_MS,
+        "heartbeat-interval": LONE_HEARTBEAT_MS if settings.is_alone else HEARTBEAT_MS,
+        "election-timeout": LONE_ELECTION_MS if settings.is_alone else ELECTION_MS,
         "pre-vote": "true",  # a member back from a partition doesn't disturb the leader
         "max-txn-ops": MAX_TXN_OPS,
         "max-request-bytes": MAX_REQUEST_BYTES,
@@ -148,7 +154,8 @@ def make_arguments(
         "auto-compaction-retention": "10m",
         "snapshot-count": 10_000,
         "logger": "zap",
-        "log-level": "error",
+        "log-level": "info",  # which tells of elections
+        "backend-batch-interval": "1s",  # wakes it less often; its WAL makes writes durable
     }
     listed = [f"--{name}={value}" for name, value in words.items()]
     if force_new_cluster:
@@ -182,7 +189,8 @@ class EtcdProcess:
         self._process: asyncio.subprocess.Process | None = None
         self._words: deque[str] = deque(maxlen=20)
         self._why_ended = ""  # the last time, if not told to
-        self._began = 0.0
+        self._began = self._stirred = 0.0
+        self._news = asyncio.Event()
 
     async def run(self, *, force_new_cluster: bool = False) -> None:
         """Run etcd and restart it whenever it ends, until cancelled. `force_new_cluster` counts for
@@ -215,6 +223,25 @@ class EtcdProcess:
         settled = self.pid and asyncio.get_running_loop().time() > self._began + SETTLED_S
         return "" if settled else self._why_ended
 
+    async def rest(self, limit_s: float) -> None:
+        """Wait until etcd speaks of a leader or ends; return at once if it has just done so."""
+        if asyncio.get_running_loop().time() > self._stirred + UNREST_S:
+            self._news.clear()
+            with suppress(TimeoutError):
+                async with asyncio.timeout(limit_s):
+                    await self._news.wait()
+
+    def _stir(self) -> None:
+        self._stirred = asyncio.get_running_loop().time()
+        self._news.set()
+
+    def quicken(self) -> bool:
+        """Restart an etcd that has the settings of a lone member; return whether it had them."""
+        was_alone, self.settings = self.settings.is_alone, replace(self.settings, is_alone=False)
+        if was_alone:
+            self.restart()
+        return was_alone
+
     def restart(self) -> None:
         """Terminate etcd; `run` starts it again."""
         if self._process is not None:
@@ -231,7 +258,11 @@ class EtcdProcess:
             stdin=asyncio.subprocess.DEVNULL,
             stdout=asyncio.subprocess.DEVNULL,
             stderr=asyncio.subprocess.PIPE,
-            env={"PATH": "/usr/bin:/bin"},
+            # on one processor Go wakes no second thread at each tick
+            env={
+                "PATH": "/usr/bin:/bin",
+                **({"GOMAXPROCS": "1"} if self.settings.is_alone else {}),
+            },
         )
         log.info(fields("etcd started", pid=process.pid, member=self.settings.name))
         try:
@@ -245,7 +276,11 @@ class EtcdProcess:
         assert process.stderr is not None
         self._words.clear()
         while chunk := await process.stderr.read(1 << 16):
-            self._words.extend(map(_parse_log_line, chunk.decode(errors="replace").splitlines()))
+            lines = chunk.decode(errors="replace").splitlines()
+            self._words.extend(_parse_log_line(one) for one in lines if not _HARMLESS.match(one))
+            if b"leader" in chunk:
+                self._stir()
+        self._stir()
 
 
 def _parse_log_line(line: str) -> str:

@@ -26,7 +26,7 @@ from sampan.swarm.etcd.members import EtcdMember
 
 log = logging.getLogger(__name__)
 
-PERIOD_S = 1.0
+PERIOD_S, LONE_PERIOD_S = 1.0, 5.0
 REPEATS = 4  # 0.2 s, and twice the pause before each further time
 
 
@@ -36,12 +36,15 @@ class SilentPeers(Collaborator):
     own_port: int
     members: Callable[[], Awaitable[Sequence[EtcdMember]]]
     workers: Workers
+    is_alone: Callable[[], bool] = bool
     _peers: frozenset[tuple[str, int]] = frozenset()
 
     async def run(self) -> None:
         """Check each second, until cancelled or the kernel can't abort connections."""
         while True:
             await asyncio.sleep(PERIOD_S)
+            while self.is_alone():  # noqa: ASYNC110 - a new member has some time
+                await asyncio.sleep(LONE_PERIOD_S)
             try:
                 self._peers = list_peer_addresses(await self.members()) or self._peers
                 ended = await self.workers.run(self._end)

@@ -141,6 +141,7 @@ class Authority:
             cluster_id=cluster.id,
             role=node.role,
             certificate=certificate,
+            managers=self.managers(),
             roots=get_roots(cluster),
         )
 

@@ -34,6 +34,7 @@ class Issued(MembershipDocument, frozen=True, kw_only=True):
     role: str
     certificate: str
     roots: str
+    managers: dict[str, str] = {}
 
 
 class MembershipState(MembershipDocument, frozen=True, kw_only=True):

@@ -27,6 +27,7 @@ log = logging.getLogger(__name__)
 
 PERIOD_S = 5.0
 PATIENCE_S = 60.0
+TIDY_S = 20.0  # between looks for strangers, while there are none
 
 
 class Roles:
@@ -36,6 +37,7 @@ class Roles:
         self._reachability = reachability
         self._own = own
         self._strangers: dict[str, float] = {}  # since when
+        self._tidy_at = 0.0
 
     async def run(self) -> None:
         """Promote and demote nodes as their specs ask, and tidy etcd's members, until cancelled."""
@@ -83,6 +85,9 @@ class Roles:
         """Remove etcd members that belong to no node, or have had no vote, for PATIENCE_S."""
         known = {node.manager.member_id for node in self._store.tables.all(Node) if node.manager}
         now = asyncio.get_running_loop().time()
+        if now < self._tidy_at and not self._strangers:
+            return
+        self._tidy_at = now + TIDY_S
         try:
             members = await self._members.list()
             odd = {one.id for one in members if one.id not in known or one.is_learner}

@@ -1,11 +1,12 @@
 """The routes about membership that every manager serves; documents.py declares them."""
 
 import asyncio
+from collections.abc import Callable
 
 from aiohttp.web import Response, StreamResponse
 from msgspec.structs import replace
 
-from sampan.errors import InvalidArgument
+from sampan.errors import InvalidArgument, Unavailable
 from sampan.lib.structs import Collaborator
 from sampan.swarm.etcd.client import EtcdRefused, EtcdSilent
 from sampan.swarm.etcd.members import EtcdMember, Members
@@ -47,6 +48,7 @@ class MembershipRoutes(Collaborator):
     authority: Authority
     members: Members | None  # None with an external etcd
     data_keys: tuple[bytes, ...]
+    quicken: Callable[[], bool]  # see EtcdProcess
 
     def routes(self) -> list[PeerRoute]:
         return [
@@ -94,6 +96,8 @@ class MembershipRoutes(Collaborator):
         member_id = node_id
         initial: dict[str, str] = {}
         if self.members is not None:
+            if self.quicken():  # the caller asks again
+                raise Unavailable("the swarm's store restarts, to take a second manager")
             member_id, initial = await _admit(self.members, wanted)
         manager = Manager(addr=wanted.addr, member_id=member_id, peer_url=wanted.peer_url)
         await update_node(self.store, node_id, lambda node: replace(node, manager=manager))

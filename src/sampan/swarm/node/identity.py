@@ -82,5 +82,6 @@ def make_member_settings(identity: NodeIdentity) -> MemberSettings:
         peer_advertise=peer_advertise,
         joins=not state.founded,
         token=state.cluster_id,
+        is_alone=state.store_joined and set(state.managers) == {state.node_id},
         tls=identity.files.tls,
     )

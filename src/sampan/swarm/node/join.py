@@ -70,9 +70,9 @@ async def _ask_remotes(pending: PendingJoin, address: str) -> Issued:
     raise failure or InvalidArgument("at least 1 RemoteAddr is required to join")
 
 
-async def obtain_certificate(identity: NodeIdentity, attempts: int | None) -> None:
-    """Get this node's certificate and save it with the new state. Raises a manager's refusal, or
-    NodeUnreachable when nobody was reached so many times.
+async def obtain_certificate(identity: NodeIdentity, attempts: int | None) -> Issued:
+    """Get this node's certificate, save it with the new state, and return it. Raises a manager's
+    refusal, or NodeUnreachable when nobody was reached so many times.
     """
     pending = identity.state.join
     assert pending is not None
@@ -99,6 +99,7 @@ async def obtain_certificate(identity: NodeIdentity, attempts: int | None) -> No
             join=None,
         )
     )
+    return issued
 
 
 async def announce_departure(identity: NodeIdentity) -> None:

@@ -59,6 +59,7 @@ log = logging.getLogger(__name__)
 
 
 AGAIN_S = 0.3
+REST_S, LONE_REST_S = 1.0, 10.0  # between questions to an etcd that says nothing by itself
 
 
 class StoreMissing(DataLoss):
@@ -163,6 +164,15 @@ class ManagerRole:
         """Mark the manager as not ready, and let go of its store object."""
         self.ready.clear()
         self.store = None
+
+    @property
+    def is_alone(self) -> bool:
+        """Return whether the store is open, and has no other manager, not even a coming one."""
+        nodes = self.store.tables.all(Node) if self.store else ()
+        return sum(bool(node.manager) or node.role == "manager" for node in nodes) == 1
+
+    async def _rest(self) -> None:
+        await self.process.rest(LONE_REST_S if self.is_alone else REST_S)
 
     def _is_store_silent(self) -> bool:
         return self._leadership is not None and self._leadership.status is None
@@ -273,7 +283,9 @@ class ManagerRole:
         side = self._duties.manager(context)
         authority = Authority(store, ExternalSigner(lambda: self._credentials.files))
         members = None if self._outside else self._members
-        membership = MembershipRoutes(store, authority, members, identity.keyring.data_keys)
+        membership = MembershipRoutes(
+            store, authority, members, identity.keyring.data_keys, self.process.quicken
+        )
         server = PeerServer(self._credentials.server(), authority.admit)
         server.add([*membership.routes(), *side.routes, *self._duties.exchange])
         reachability = Reachability(store, self._caller.client, node_id)
@@ -282,14 +294,19 @@ class ManagerRole:
         def make_leader_components() -> list[SwarmComponent]:
             return [roles, RootRotation(store), *self._duties.leader(context)]
 
+        if not self.is_alone:  # it was killed before it had noted the others
+            self.process.quicken()
         self._reachability = reachability
-        self._leadership = Leadership(self._roster, make_leader_components, roles.hand_over)
+        rest = None if self._outside else self._rest
+        self._leadership = Leadership(self._roster, make_leader_components, roles.hand_over, rest)
         crew = Crew()
         stack.push_async_callback(crew.stop)
         crew.start([self._leadership, reachability, KeyringLock(store, identity), *side.components])
         if self._outside is None:
             own_port = split_address(self.process.settings.peer_listen)[1] or 0
-            silence = SilentPeers(own_port, self._members.list, self._workers)
+            silence = SilentPeers(
+                own_port, self._members.list, self._workers, lambda: self.is_alone
+            )
             backups = Backups(self._etcd, identity.files.backups, self._workers)
             crew.start([silence, backups])
         stack.push_async_callback(server.close)

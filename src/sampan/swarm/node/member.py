@@ -65,6 +65,7 @@ class MemberRole:
         self._asked = ManagerCaller(self._client, KnownManagers(self._list_to_ask()))
         self._agent, self._managing, self._exchange = Crew(), Crew(), Crew()
         self._renew_at = self._choose_renewal()
+        self._followed = 0  # the revision that a lone manager's membership is known for
 
     @property
     def _keyring(self) -> Keyring:
@@ -146,10 +147,14 @@ class MemberRole:
 
     async def _keep_up(self) -> None:
         """Ask a manager for this node's membership and follow it; note or log failures."""
+        store = self.manager.store if self.manager and self.manager.is_alone else None
+        revision = store.tables.revision if store else 0
+        if revision and revision == self._followed and datetime.now(UTC) < self._renew_at:
+            return  # it would ask itself, and nothing has changed
         try:
             membership = await self._asked.ask(MEMBERSHIP, None)
             await self._follow(membership)
-            self.error = ""
+            self.error, self._followed = "", revision
         except Unauthenticated as error:
             self.error = error.message
         except Unavailable as error:
@@ -162,8 +167,8 @@ class MemberRole:
         identity = self._identity
         if membership.managers and membership.managers != identity.state.managers:
             await identity.save(replace(identity.state, managers=membership.managers))
-            self._caller.managers.replace(self._list_managers())
-            self._asked.managers.replace(self._list_to_ask())
+        self._caller.managers.replace(self._list_managers())
+        self._asked.managers.replace(self._list_to_ask())
         keyring = self._keyring
         if membership.roots != keyring.roots:
             await identity.keep(replace(keyring, roots=membership.roots))
@@ -173,8 +178,9 @@ class MemberRole:
         before = self.role
         if before != membership.role or self._must_renew(membership):
             await self._renew()
-        if before != self.role:
-            await self._change_role()
+            if before != self.role:
+                await self._change_role()
+            await self._asked.ask(MEMBERSHIP, None)  # a rotation waits to see the new certificate
 
     def _must_renew(self, membership: MembershipState) -> bool:
         """Return whether this node's certificate is from an old root CA or due for renewal."""
@@ -215,7 +221,8 @@ class MemberRole:
 
     async def _restart_etcd(self) -> None:
         """Restart etcd at a random moment: it reads the roots only at its start."""
-        await asyncio.sleep(CHANCE.uniform(0, ETCD_RESTART_S))
+        if len(self._identity.state.managers) > 1:
+            await asyncio.sleep(CHANCE.uniform(0, ETCD_RESTART_S))
         if self.manager is not None:
             self.manager.process.restart()
 

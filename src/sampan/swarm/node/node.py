@@ -265,7 +265,8 @@ class SwarmNode:
         manager = self._member.manager if self._member else None
         warnings = list(manager.upkeep.warnings) if manager else []
         shown = records.view_standing(state, tables, self._get_local_state(), error)
-        return replace(shown, Warnings=warnings or None)
+        is_manager = tables is not None or (state.store_joined and self._is_coming())
+        return replace(shown, ControlAvailable=is_manager, Warnings=warnings or None)
 
     def _get_local_state(self) -> str:
         if isinstance(self._error, Locked):
@@ -358,13 +359,16 @@ class SwarmNode:
         """Get a certificate and start the member; note why if that is refused or given up."""
         assert self._identity is not None
         try:
-            await obtain_certificate(self._identity, attempts)
+            issued = await obtain_certificate(self._identity, attempts)
         except SampanError as error:
             log.error(fields("not joined", reason=error.message))
             self._error = error
             return
-        self._member = MemberRole(self._identity, self._duties, self._workers)
-        self._crew.start([self._member])
+        member = MemberRole(self._identity, self._duties, self._workers)  # first asks who answered
+        if issued.managers:
+            await self._identity.save(replace(self._identity.state, managers=issued.managers))
+        self._member = member
+        self._crew.start([member])
 
     async def _forget(self) -> None:
         """Stop all swarm components, and delete this node's membership files."""

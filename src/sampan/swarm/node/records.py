@@ -121,7 +121,6 @@ def view_standing(
         NodeID=state.node_id,
         NodeAddr=addresses.split_address(state.advertise)[0] if state.advertise else "",
         LocalNodeState=local_state,
-        ControlAvailable=tables is not None,
         Error=error,
         RemoteManagers=[
             Peer(NodeID="" if name == addr else name, Addr=addr)

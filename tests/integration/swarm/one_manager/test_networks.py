@@ -168,3 +168,15 @@ def test_a_plain_container_that_starts_before_its_manager_gets_an_address_of_its
     finally:
         node.docker("rm", "-f", "proxy")
         node.docker("service", "rm", "other")
+
+
+def test_a_local_network_cant_take_the_name_of_an_overlay(swarm):
+    manager = swarm.nodes[0]
+    manager.docker("network", "create", "gate")
+    manager.docker("network", "rm", "gate")
+    manager.docker("network", "create", "-d", "overlay", "gate")
+    for words in (("network", "create", "gate"), ("trash", "restore", "gate")):
+        with pytest.raises(RuntimeError, match="network with name gate already exists"):
+            manager.sampan(*words)
+    assert manager.docker("network", "ls", "--format={{.Name}}").stdout.split().count("gate") == 1
+    manager.docker("network", "rm", "gate")

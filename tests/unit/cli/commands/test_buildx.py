@@ -68,6 +68,13 @@ def test_bake_heeds_what_compose_files_say_for_it(sampan, tmp_path):
     assert (found["cache-to"], found["no-cache"]) == ([{"type": "inline"}], True)
 
 
+@pytest.mark.parametrize(("tags", "expected"), [("[b:2]", ["b:2"]), ("[]", ["a:1"])])
+def test_tags_for_bake_take_the_place_of_the_image(sampan, tmp_path, tags, expected):
+    build = f"{{context: ., x-bake: {{tags: {tags}}}}}"
+    (tmp_path / "compose.yaml").write_text(f"services: {{web: {{image: a:1, build: {build}}}}}")
+    assert json.loads(sampan("buildx", "bake", "--print").out)["target"]["web"]["tags"] == expected
+
+
 def test_bake_takes_compose_files_whose_dockerfiles_are_elsewhere(sampan, tmp_path):
     builds = {
         "inline": {"context": ".", "dockerfile_inline": "FROM busybox"},

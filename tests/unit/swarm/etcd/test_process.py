@@ -1,5 +1,6 @@
 import asyncio
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
@@ -91,3 +92,24 @@ async def run_until_started(monkeypatch, folder, script, times, **more):
     await until(lambda: len(starts.read_text().split()) >= times, 60)
     await cancel_all([running])
     return found
+
+
+def test_a_lone_member_ticks_slowly_until_a_second_comes():
+    lone = EtcdProcess(settings(is_alone=True))
+    assert "--heartbeat-interval=150" in make_arguments(lone.settings)
+    assert [lone.quicken(), lone.quicken()] == [True, False]
+    assert "--heartbeat-interval=50" in make_arguments(lone.settings)
+
+
+async def test_a_word_about_a_leader_ends_a_rest_and_is_no_last_word():
+    member, log = EtcdProcess(settings()), asyncio.StreamReader()
+    listening = asyncio.ensure_future(member._listen(SimpleNamespace(stderr=log)))
+    await asyncio.sleep(10)
+    resting = asyncio.ensure_future(member.rest(1000))
+    log.feed_data(b'{"level":"info","msg":"compacted"}\n')
+    await asyncio.sleep(10)
+    assert not resting.done()
+    log.feed_data(b'{"level":"info","msg":"a lost leader b"}\n{"level":"error","msg":"full"}\n')
+    await until(resting.done, 0.1)
+    assert member.last_words == "full"
+    await cancel_all([listening])

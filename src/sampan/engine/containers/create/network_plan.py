@@ -12,6 +12,7 @@ not open it to the default bridge as well.
 """
 
 from collections.abc import Mapping
+from contextlib import suppress
 
 import msgspec
 from msgspec.structs import replace
@@ -21,6 +22,7 @@ from sampan.engine.containers.create.names import check_length
 from sampan.engine.containers.create.validate import parse_container_mode
 from sampan.engine.containers.record import NetworkMembership
 from sampan.errors import InvalidArgument, NotFound
+from sampan.network.bridge.device import derive_mac
 from sampan.network.bridge.interface_settings import is_ipv6_disabled
 from sampan.network.model import BRIDGE, HOST, NONE, EndpointRequest, LocalNetwork
 from sampan.network.service import NodeNetworking
@@ -51,6 +53,7 @@ async def plan_networks(
     named = {BRIDGE if name == "default" else name: one for name, one in asked.items()}
     found: dict[str, NetworkMembership] = {}
     for name, settings in (named or {host.NetworkMode: EndpointSettings()}).items():
+        settings = drop_reported_mac(settings)
         network = await find_network(known, settings.NetworkID or name)
         key = network.name if network else name
         if key in found and settings == EndpointSettings():
@@ -104,6 +107,14 @@ def make_endpoint_request(
         link_local=tuple((addressing and addressing.LinkLocalIPs) or ()),
         with_ipv6=not is_ipv6_disabled(host.Sysctls or {}),
     )
+
+
+def drop_reported_mac(asked: EndpointSettings) -> EndpointSettings:
+    """Drop a MAC address that nobody chose: panels send back the one that `inspect` showed."""
+    with suppress(ValueError):
+        if asked.IPAddress and _normalise_mac(asked.MacAddress) == derive_mac(asked.IPAddress):
+            return replace(asked, MacAddress="")
+    return asked
 
 
 def _normalise_mac(text: str) -> str:

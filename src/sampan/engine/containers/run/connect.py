@@ -11,7 +11,11 @@ import logging
 from msgspec.structs import replace
 
 from sampan.engine.containers import record
-from sampan.engine.containers.create.network_plan import find_network, make_endpoint_request
+from sampan.engine.containers.create.network_plan import (
+    drop_reported_mac,
+    find_network,
+    make_endpoint_request,
+)
 from sampan.engine.containers.create.validate import parse_container_mode
 from sampan.engine.containers.record import Container, NetworkMembership, with_network
 from sampan.engine.containers.registry import NoSuchContainer
@@ -58,7 +62,7 @@ class Connections(ContainerVerb, kw_only=True):
         Raises NotFound, Denied (connected already) and InvalidArgument.
         """
         container = self.registry.get(container_text)
-        asked = settings or EndpointSettings()
+        asked = drop_reported_mac(settings or EndpointSettings())
         try:
             network = await self.service.summon(
                 network_text, container.id, container.name, asked.Aliases or ()

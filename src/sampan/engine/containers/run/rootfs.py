@@ -25,6 +25,7 @@ from msgspec import field
 from msgspec.structs import replace
 
 from sampan.engine.containers.verb import ContainerVerb
+from sampan.errors import NotFound
 from sampan.lib.concurrency.locks import KeyedLocks
 from sampan.lib.ids import ContainerId
 from sampan.lib.log import fields
@@ -33,6 +34,12 @@ from sampan.oci.digest import ChainId
 from sampan.store.snapshots import SnapshotKey, Snapshotter
 
 log = logging.getLogger(__name__)
+
+# links to the containers' homes; relative, since tools in containers see the host at another path
+_DOCKERS_FOLDERS = {
+    "image/overlay2/layerdb/mounts": "../../../containers",
+    "overlay2": "containers",
+}
 
 
 def _remove_mount_point(target: Path) -> None:
@@ -150,6 +157,20 @@ class RootFilesystems(ContainerVerb, kw_only=True):
                     _remove_mount_point(target)
                 except OSError as error:  # its id is never used again: no reason not to start
                     log.warning(fields("mount not removed", path=target, reason=error))
+        for identifier in running:
+            self._link_as_docker(identifier)
+        for name, homes in _DOCKERS_FOLDERS.items():
+            with suppress(OSError):  # it is there, or the disk is full
+                (self.paths.data_root / name).parent.mkdir(parents=True, exist_ok=True)
+                (self.paths.data_root / name).symlink_to(homes)
+
+    def _link_as_docker(self, identifier: ContainerId) -> None:
+        """Name the writable layer as dockerd does: cAdvisor ignores a container without that."""
+        home = self.paths.home(identifier)
+        if not os.path.lexists(home / "diff"):
+            with suppress(OSError, NotFound):  # a container starts without it, too
+                (home / "mount-id").write_text(identifier)
+                (home / "diff").symlink_to(os.path.relpath(self.snapshots.upper(identifier), home))
 
     def size_bytes(self, identifier: ContainerId) -> int:
         """Return the size of the container's writable layer. Blocks."""
@@ -174,6 +195,7 @@ class RootFilesystems(ContainerVerb, kw_only=True):
             wanted = [replace(mount, options=(*mount.options, "ro")) for mount in wanted]
         target.mkdir(parents=True, exist_ok=True, mode=0o755)
         mount_all(wanted, target)
+        self._link_as_docker(identifier)
         if not writing:
             self._read_only.add(identifier)
 

@@ -28,6 +28,8 @@ from sampan.wire.container_views import (
 )
 from sampan.wire.containers import EndpointSettings
 
+START_S = 2.0  # that `inspect` waits for a start
+
 
 class Inspector(ContainerVerb, kw_only=True):
     """`exec_ids` gives the running execs of a container."""
@@ -39,7 +41,11 @@ class Inspector(ContainerVerb, kw_only=True):
 
     async def inspect(self, text: str, *, size: bool = False) -> ContainerInspect:
         """Raises NoSuchContainer."""
-        container = self.registry.get(text)
+        container, starts = self.registry.get(text), self.live.starts
+        if container.id in starts and not container.state.running:
+            # as dockerd: cAdvisor asks when a control group appears, and again only after a minute
+            await starts.until(lambda: container.id not in starts, START_S)
+            container = self.registry.get(text)
         view = self._describe(container)
         return await self.workers.run(self._add_stored, view, container, size)
 
