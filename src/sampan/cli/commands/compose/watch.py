@@ -1,6 +1,7 @@
 """`watch`: copies changed files into the containers, or rebuilds them."""
 
 import os
+import platform
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 
@@ -27,7 +28,7 @@ from sampan.compose.model.labels import PROJECT
 from sampan.compose.model.model import Project
 from sampan.compose.plan.images import ImageChoice
 from sampan.compose.plan.observe import ObservedContainer, list_containers
-from sampan.errors import SampanError
+from sampan.errors import SampanError, Unsupported
 from sampan.lib.records import replace
 from sampan.linux.treewatch import TreeWatch
 
@@ -64,6 +65,10 @@ class Watcher:
     def begin(self) -> None:
         """Begin to record changes, for `run` to react to. Raises SampanError."""
         roots = list(dict.fromkeys(rule.root for rule in self._rules))
+        if platform.system() != "Linux":
+            raise Unsupported(
+                "watching files needs Linux", hint="`docker compose watch` works here"
+            )
         try:
             self._tree = TreeWatch(roots, self._is_ignored)
         except OSError as error:
