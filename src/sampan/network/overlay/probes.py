@@ -57,7 +57,7 @@ class NodeWatch:
             answered = await self._ask(asked) if asked else None
             before = self._silence.silent
             if answered is None:
-                await asyncio.sleep(PERIOD_S if nodes else LONE_PERIOD_S)
+                await asyncio.sleep(PERIOD_S if nodes or before else LONE_PERIOD_S)
                 self._silence.keep(())  # then what managers say counts alone
             else:
                 self._silence.keep(nodes)

@@ -10,7 +10,7 @@ ROOTS = Path("/data"), Path("/exec"), "/sampan-x"
 @pytest.mark.parametrize(
     ("parent", "own", "by_systemd"),
     [
-        ("", "/sampan-x/1f", "/system.slice/docker-1f.scope"),
+        ("", "/sampan-x/docker/1f", "/system.slice/docker-1f.scope"),
         ("web-1.slice", "/web-1.slice/1f", "/web.slice/web-1.slice/docker-1f.scope"),
         ("/web", "/web/1f", "/web/1f"),
     ],
