@@ -22,6 +22,7 @@ from sampan.builder.progress import BuildEmit, Changed, Emit, Reason
 from sampan.builder.results import VertexResult
 from sampan.errors import NotFound, SampanError
 from sampan.lib.concurrency.tasks import TaskGroup
+from sampan.lib.concurrency.workers import shield
 
 STEPS_IN_A_ROW = 16  # then a long stage leaves others their turns
 _NOWHERE = StepPlace()
@@ -49,7 +50,7 @@ class Solver:
         if known is not None:
             if vertex in self._early:
                 self._early[vertex].release(emit)
-            return await asyncio.shield(known)
+            return await shield(known)
         return await self._solve_once(vertex, emit, step, use_cache=use_cache)
 
     async def solve_chain(

@@ -23,6 +23,7 @@ class _Context:
     """The settings of `_json.make_scanner`."""
 
     strict = False
+    array_hook = None  # since Python 3.15
     object_hook = None
     object_pairs_hook = None
     parse_float = float

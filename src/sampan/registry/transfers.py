@@ -54,7 +54,7 @@ class SharedTransfer(Generic[Progress, Result]):
     async def result(self) -> Result:
         """Wait for the end; being cancelled here doesn't cancel the work."""
         assert self._task is not None
-        return await asyncio.shield(self._task)
+        return await shield(self._task)
 
     async def stop(self) -> None:
         """Cancel the work, wait for its end, and release the resources that it holds."""
@@ -99,7 +99,7 @@ async def _uninterrupted(action: Awaitable[None]) -> None:
     """Finish `action` even when the one who waits is being cancelled."""
     task = asyncio.ensure_future(action)
     try:
-        await asyncio.shield(task)
+        await shield(task)
     except asyncio.CancelledError:
         await task
         raise

@@ -11,6 +11,7 @@ from sampan.engine.jobs.runner import JobMeans, JobRunner
 from sampan.engine.jobs.spec import choose, hash_spec
 from sampan.engine.jobs.store import JobRecord
 from sampan.errors import AlreadyExists, Conflict, InvalidArgument, NotFound
+from sampan.lib.concurrency.workers import shield
 from sampan.lib.ids import random_id
 from sampan.rpc import jobs
 from sampan.rpc.calls import failure
@@ -82,7 +83,7 @@ class JobService:
             await asyncio.gather(task, return_exceptions=True)
 
         self._means.background.spawn(own(), what="a call about jobs")
-        return await asyncio.shield(task)
+        return await shield(task)
 
     async def create(self, request: jobs.NewJob) -> jobs.JobCreated:
         runner, is_new = await self._ensure(request.name, request.spec or JobSpec())

@@ -17,6 +17,7 @@ from sampan.engine.containers.run.dependencies import map_dependencies
 from sampan.engine.containers.verb import ContainerVerb
 from sampan.engine.replacement.policy import read_policy
 from sampan.errors import Conflict, NotFound, SystemFailed
+from sampan.lib.concurrency.workers import shield
 from sampan.lib.go import gotime
 from sampan.lib.labels import COMPOSE
 from sampan.lib.log import fields
@@ -56,7 +57,7 @@ class UpdateData(ContainerVerb, kw_only=True):
         )
         with suppress(OSError):  # TimeoutError too
             async with asyncio.timeout(limit_s):
-                return await asyncio.shield(looking)
+                return await shield(looking)
         return DataPlace(point.name or point.source, Path(point.source), self.store, is_remote=True)
 
     async def list_users(

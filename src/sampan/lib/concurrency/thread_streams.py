@@ -14,7 +14,7 @@ from queue import SimpleQueue
 from typing import Protocol, TypeVar
 
 from sampan.errors import Cancelled
-from sampan.lib.concurrency.workers import run_in_own_thread
+from sampan.lib.concurrency.workers import run_in_own_thread, shield
 
 Result = TypeVar("Result")
 
@@ -212,7 +212,7 @@ async def stream_to_thread(
     if isinstance(file, ThreadInlet):  # not in the `finally`: a second cancellation cuts that short
         thread.add_done_callback(lambda _: file.close())
     try:
-        return await asyncio.shield(thread)
+        return await shield(thread)
     except Exception:
         if isinstance(file, _Incoming) and file.failure is not None:
             raise file.failure from None

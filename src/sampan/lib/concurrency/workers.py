@@ -23,10 +23,20 @@ WORKERS = 16  # blocking calls at once; tar and hashing release the GIL, SQLite 
 STUCK_S = 1.0  # a call that takes longer isn't counted among these
 
 
+async def shield(work: "asyncio.Future[Result]") -> Result:
+    """Return the result of `work`, which goes on if the caller is cancelled, and may then fail.
+
+    Since Python 3.14 asyncio's own logs such a failure as an error, even if somebody handles it.
+    """
+    if not work.done():
+        await asyncio.wait([work])
+    return work.result()
+
+
 async def finish(work: "asyncio.Future[Result]") -> Result:
     """Return the result of `work`; if the caller is cancelled, wait for the work's end first."""
     try:
-        return await asyncio.shield(work)
+        return await shield(work)
     except asyncio.CancelledError:
         while not work.done():
             with suppress(asyncio.CancelledError):

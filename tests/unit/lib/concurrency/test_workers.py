@@ -4,7 +4,7 @@ import time
 
 import pytest
 
-from sampan.lib.concurrency.workers import Workers
+from sampan.lib.concurrency.workers import Workers, finish
 
 
 async def test_result_and_failure_come_back():
@@ -79,3 +79,18 @@ async def test_a_set_of_one_thread_stays_one(monkeypatch):
 
     workers = Workers(1)
     assert await asyncio.gather(*(workers.run(work) for _ in range(5))) == [1] * 5
+
+
+def test_a_failure_that_is_handled_after_a_cancellation_is_not_logged(caplog):
+    async def scenario():
+        work = asyncio.get_running_loop().create_future()
+        waiting = asyncio.ensure_future(finish(work))
+        await asyncio.sleep(0)
+        waiting.cancel()
+        await asyncio.sleep(0.01)
+        work.set_exception(OSError("cut off"))
+        with pytest.raises(asyncio.CancelledError):
+            await waiting
+
+    asyncio.run(scenario())
+    assert not caplog.records

@@ -20,6 +20,7 @@ from sampan.engine.containers.live import NotRunning
 from sampan.engine.containers.record import Container
 from sampan.engine.containers.verb import ContainerVerb
 from sampan.errors import Conflict, Internal, InvalidArgument, NotFound, SampanError
+from sampan.lib.concurrency.workers import shield
 from sampan.lib.ids import ContainerId, ExecId, random_id
 from sampan.lib.spans import span
 from sampan.runtime.exec_task import ExecTask
@@ -238,7 +239,7 @@ class Execs(ContainerVerb, kw_only=True):
                 this = self._get(await self.create(container.id, request))
                 this.kept_s = PROBE_KEPT_S
                 starting = asyncio.ensure_future(self.start(this.id, ExecStart()))
-                session = await asyncio.shield(starting)
+                session = await shield(starting)
                 assert session is not None
                 limit.reschedule(asyncio.get_running_loop().time() + limit_s)
                 while data := await session.read():
