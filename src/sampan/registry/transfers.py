@@ -11,6 +11,8 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from typing import Generic, TypeVar
 
+from sampan.lib.concurrency.workers import shield
+
 Result = TypeVar("Result")
 Progress = TypeVar("Progress")
 

@@ -13,7 +13,7 @@ for module, beginnings in (
     (_signal, "SIGRT SIGPWR SIGPOLL SIGSTKFLT SIGCLD pidfd_ sigwaitinfo sigtimedwait"),
     (_socket, "SOCK_CLOEXEC SOCK_NONBLOCK SO_PEERCRED TCP_KEEPIDLE TCP_CORK MSG_MORE AF_NETLINK"),
     (os, "O_PATH O_TMPFILE O_NOATIME O_DIRECT_ pidfd_ memfd_ eventfd splice copy_file_range pipe2"
-     " posix_fa sched_getaffinity getxattr setxattr listxattr fdatasync getresuid waitid getrandom"),
+     " posix_fa sched_getaffinity getxattr setxattr listxattr fdatasync getresuid waitid"),
     (select, "epoll POLLRDHUP"),
     (fcntl, "F_SETPIPE F_GETPIPE F_ADD_SEALS"),
 ):

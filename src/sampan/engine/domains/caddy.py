@@ -24,6 +24,7 @@ from sampan.errors import Unavailable
 from sampan.lib import needs
 from sampan.lib.atomicfile import write_atomic
 from sampan.lib.log import fields
+from sampan.linux import libc
 from sampan.network.ports.portmap import PortTaken, bind_port, find_listener
 
 log = logging.getLogger(__name__)
@@ -105,11 +106,11 @@ class Caddy:
         """End Caddy, if it runs; open requests get a few seconds."""
         if not (pid := self.find_pid()):
             return
-        with suppress(ProcessLookupError), open(os.pidfd_open(pid)) as process:  # noqa: PTH123
+        with suppress(ProcessLookupError), open(libc.pidfd_open(pid)) as process:  # noqa: PTH123
             ended = select.poll()
             ended.register(process, select.POLLIN)
             for number in (signal.SIGTERM, signal.SIGKILL):
-                signal.pidfd_send_signal(process.fileno(), number)
+                libc.pidfd_send_signal(process.fileno(), number)
                 if ended.poll(_END_S * 1000):
                     break
         log.info(fields("caddy.stopped"))

@@ -21,6 +21,7 @@ from sampan.engine.domains.targets import WEB_PORTS, group_by_name, list_domains
 from sampan.engine.replacement.readiness import list_listening
 from sampan.errors import SampanError, SystemFailed
 from sampan.lib.log import fields
+from sampan.linux import libc
 from sampan.network.model import HOST
 
 log = logging.getLogger(__name__)
@@ -157,7 +158,7 @@ class Domains(ContainerVerb, kw_only=True):
     def _watching_caddy(self) -> Iterator[None]:
         """Wake the task when Caddy ends."""
         try:
-            process = os.pidfd_open(self.proxy.pid)
+            process = libc.pidfd_open(self.proxy.pid)
         except OSError:  # it doesn't run, or has just ended
             if self.proxy.pid:
                 self.wake()
