@@ -99,12 +99,9 @@ async def make_late_parts(
     domains = DomainWiring(core)
     recorder = _start_recorder(core, parts, containers, coverage)
     networks = LocalNetworks(
-        service=parts.network,
-        containers=core.containers,
-        events=core.events,
-        trash=core.trash,
-        is_in_swarm=swarm.has_network,
+        service=parts.network, containers=core.containers, events=core.events, trash=core.trash
     )
+    networks.is_in_swarm = swarm.has_network
     definitions = DefinitionService(
         containers=containers.definitions,
         volumes=parts.volumes,

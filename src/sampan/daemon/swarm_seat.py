@@ -169,7 +169,6 @@ class _Networks:
     async def create(self, request: NetworkCreate) -> NetworkCreated:
         if is_for_swarm(request):
             await self._seat.take()  # the refusal is the swarm's, too
-        await self._seat.refresh()  # another manager may just have given the name away
         return await self._all().create(request)
 
     async def remove(self, text: str) -> None:

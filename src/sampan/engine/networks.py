@@ -65,16 +65,13 @@ class LocalNetworks(Collaborator, kw_only=True):
         if not request.Name.strip():
             raise InvalidArgument("network name can not be empty")
         check_length("network name", request.Name)
-        self._check_not_in_swarm(request.Name.strip())
+        if self.is_in_swarm(name := request.Name.strip()):
+            raise AlreadyExists(f"network with name {name} already exists")
         defaults = self.service.default_options(request.Driver or BRIDGE)
         network = await self.service.create(_make_spec(request, defaults))
         self._publish("create", network)
         warnings = await self.service.list_warnings(network)
         return NetworkCreated(Id=network.id, Warning="; ".join(warnings))
-
-    def _check_not_in_swarm(self, name: str) -> None:
-        if self.is_in_swarm(name):
-            raise AlreadyExists(f"network with name {name} already exists")
 
     async def inspect(self, text: str, *, scope: str = "", verbose: bool = False) -> NetworkView:
         network = await self.service.get(text)
@@ -121,7 +118,6 @@ class LocalNetworks(Collaborator, kw_only=True):
 
     async def recreate(self, was: LocalNetwork, name: str) -> Sequence[str]:
         """Make a removed network again, with new subnets if its own are taken; return warnings."""
-        self._check_not_in_swarm(name)
         spec = NetworkSpec(**{name: getattr(was, name) for name in NetworkSpec.__struct_fields__})
         if was.config_from:
             spec = NetworkSpec(

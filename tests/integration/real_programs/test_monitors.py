@@ -5,13 +5,16 @@ Both run in a network namespace without a way out: they would look for clouds an
 
 import os
 import subprocess
+import time
 from contextlib import contextmanager
 
 import pytest
 
-from integration.harness import eventually
+from integration.harness import BUSYBOX, eventually
+from integration.leftovers import CGROUPS
 from integration.swarm.lab import Wires
 from programs import TOOLS
+from sampan.engine.containers.views.inspect import START_S
 
 HOME = TOOLS / "monitors"
 NETDATA = """[global]
@@ -86,6 +89,16 @@ def test_cadvisor_lists_running_containers_by_name(engine, watch, tmp_path):
         )
     found = {line.partition("{")[0] for line in lines}
     assert found >= {"container_memory_usage_bytes", "container_network_receive_bytes_total"}
+
+
+def test_inspect_waits_for_a_start_that_has_made_a_control_group(engine, watch):
+    identifier = engine.docker("create", BUSYBOX, "sleep", "600").stdout.strip()
+    pattern = f"sampan-{engine.tag}/docker/{identifier}"
+    groups = [CGROUPS / pattern, CGROUPS / "freezer" / pattern]  # version 2, version 1
+    with engine.client("start", identifier):
+        eventually(lambda: any(group.exists() for group in groups))
+        began_s, state = time.monotonic(), engine.read_state(identifier)
+    assert state["Running"] or time.monotonic() - began_s >= START_S
 
 
 def test_dockers_folders_lead_to_the_writable_layer_also_after_an_upgrade(engine, watch):

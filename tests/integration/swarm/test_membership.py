@@ -32,6 +32,7 @@ async def test_init_join_and_restart(nodes):
     with pytest.raises(Unavailable, match="already part of a swarm"):
         await one.init(InitRequest(ListenAddr="127.0.0.1:2377"))
     worker = await nodes.join("worker", "one", "worker")
+    assert [peer.NodeID for peer in worker.standing().RemoteManagers] == [one.node_id]
     with pytest.raises(Unavailable, match="Worker nodes can't be used"):
         worker.store()
     two = await nodes.join("two", "one", "manager")
@@ -39,6 +40,7 @@ async def test_init_join_and_restart(nodes):
     for name in ("one", "worker"):
         before = nodes.nodes[name].node_id
         again = await nodes.restart(name)
+        assert again.standing().ControlAvailable == (name == "one")
         await until(lambda node=again: node.is_ready)
         assert again.node_id == before
     assert one.node_id in two.manager_states()

@@ -64,9 +64,9 @@ class EndpointDevices:
         network: LocalNetwork,
         endpoint: SandboxEndpoint,
         request: EndpointRequest,
+        neighbours: Iterable[SandboxEndpoint] = (),
         *,
         announce: Callable[[SandboxEndpoint], None] = lambda _: None,
-        neighbours: Iterable[SandboxEndpoint] = (),
     ) -> SandboxEndpoint:
         """Give the endpoint addresses and an interface in the sandbox at `path`, and return it
         completed.

@@ -176,7 +176,7 @@ def test_a_local_network_cant_take_the_name_of_an_overlay(swarm):
     manager.docker("network", "rm", "gate")
     manager.docker("network", "create", "-d", "overlay", "gate")
     for words in (("network", "create", "gate"), ("trash", "restore", "gate")):
-        with pytest.raises(RuntimeError, match="network with name gate already exists"):
+        with pytest.raises(RuntimeError, match=r"name gate already exists|another network"):
             manager.sampan(*words)
     assert manager.docker("network", "ls", "--format={{.Name}}").stdout.split().count("gate") == 1
     manager.docker("network", "rm", "gate")

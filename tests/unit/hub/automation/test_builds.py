@@ -220,6 +220,15 @@ def test_polling_builds_what_moved_and_not_what_was_there(world, repository, pol
     assert not list(poll.folder.iterdir())
 
 
+def test_polling_follows_a_clock_that_was_corrected(world, repository, poll):
+    _link(world, f"file://{repository}")
+    world.write(sources.set_rules, 1, [BuildRule("branch", "main", "latest")])
+    poll(30 * 86400)
+    add_commit(repository, "two")
+    poll(-30 * 86400)
+    assert len(states(world)) == 1
+
+
 def test_polling_builds_nothing_for_who_lost_the_right(world, repository, poll):
     _link(world, f"file://{repository}")
     poll()
