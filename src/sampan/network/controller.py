@@ -212,7 +212,7 @@ class SandboxController:
             if network.addressed:
                 others = self.containers_on(network.id).values()
                 endpoint = self._attachments.attach(
-                    found.path, present, network, endpoint, request, others, announce=note
+                    found.path, present, network, endpoint, request, others=others, announce=note
                 )
                 undo.callback(self._attachments.withdraw, found.path, present, endpoint)
             undo.callback(self._forget, found, endpoint)

@@ -64,20 +64,20 @@ class EndpointDevices:
         network: LocalNetwork,
         endpoint: SandboxEndpoint,
         request: EndpointRequest,
-        neighbours: Iterable[SandboxEndpoint] = (),
         *,
+        others: Iterable[SandboxEndpoint] = (),
         announce: Callable[[SandboxEndpoint], None] = lambda _: None,
     ) -> SandboxEndpoint:
         """Give the endpoint addresses and an interface in the sandbox at `path`, and return it
         completed.
 
-        `announce` hears of it before the kernel does. `neighbours` are the network's endpoints.
+        `announce` hears of it before the kernel does. `others` are the network's endpoints.
         """
         self._provisioner.get_uplink_index(network)  # a network that isn't set up has no addresses
         before = endpoints.list_default_routes(present)
         with ExitStack() as undo:
             endpoint = self._assign_addresses(undo, network, endpoint, request)
-            mac = _choose_mac(network, request.mac, endpoint.ipv4, neighbours)
+            mac = _choose_mac(network, request.mac, endpoint.ipv4, others)
             endpoint = replace(
                 endpoint,
                 interface=endpoints.choose_interface_name(present, network, request),
