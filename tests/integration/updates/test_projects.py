@@ -204,3 +204,32 @@ def test_a_tag_without_our_platform_is_passed_over_and_a_dead_rule_is_named(engi
     run(engine, "arch", image, update="patch")
     eventually(lambda: engine.inspect("arch")["Config"]["Image"].endswith(":1.0.1"))
     assert list_updates(engine)["db"]["Status"].endswith("16.4-bookworm; minor would")
+
+
+def test_two_versions_of_replicas_never_write_to_one_volume(engine, registry, tmp_path):
+    def release(word, then="while :; do echo {} >> /log/all; usleep 50000; done"):
+        return registry.release("twins:latest", word, then.format(word))
+
+    def is_settled(status):
+        rows = engine.call("GET", "/sampan/updates")
+        return (
+            all(status in row["Status"] for row in rows)
+            and len(engine.call("GET", "/containers/json")) == 2
+        )
+
+    labels = {
+        "org.sampan.update": "digest",
+        "org.sampan.update.snapshot": "false",
+        "org.sampan.update.monitor": "1s",
+    }
+    service = {"image": release("a"), "command": "sh /main", "labels": labels, "scale": 2}
+    service |= {"volumes": [f"{tmp_path}:/log"], "stop_signal": "KILL", "network_mode": "none"}
+    engine.sampan(*write_project(tmp_path, {"twin": service}), "up", "-d")
+    release("broken", "exit 3")
+    eventually(lambda: is_settled("failed, not tried again"))
+    release("b")
+    eventually(lambda: "b" in (tmp_path / "all").read_text())
+    engine.restart()
+    eventually(lambda: is_settled("up to date"))
+    written = (tmp_path / "all").read_text().split()
+    assert written == sorted(written)

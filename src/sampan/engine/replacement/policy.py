@@ -79,7 +79,7 @@ def explain_stop_first(
     reasons = {
         "its settings say so": policy.stop_first,
         f"it is {old.state.status}": old.state.status != "running",
-        "it has a writable volume": not policy.share_volumes and _has_common_volume(old, new),
+        "it has a writable volume": not policy.share_volumes and has_common_volume(old, new),
         "it uses the host's network": HOST in modes,
         "it uses another container's network": any(map(parse_container_mode, modes)),
         "other containers use its network": any(
@@ -92,7 +92,7 @@ def explain_stop_first(
     return next((reason for reason, holds in reasons.items() if holds), "")
 
 
-def _has_common_volume(old: Container, new: Container) -> bool:
+def has_common_volume(old: Container, new: Container) -> bool:
     """Return whether both mount a volume or a host path that one of them may write."""
     return any(
         (one.name or one.source) == (other.name or other.source) != ""

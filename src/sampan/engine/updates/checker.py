@@ -48,6 +48,7 @@ class SubjectHistory(msgspec.Struct):
     failures: dict[Digest, str] = {}
     untagged: Sighting | None = None
     begun_ns: int = 0
+    stopped: set[str] = set()  # the replicas that it has stopped
 
 
 class Watched(msgspec.Struct, frozen=True):

@@ -22,8 +22,10 @@ from sampan.engine.definitions.model import ContainerDefinition
 from sampan.engine.definitions.order import order_to_start
 from sampan.engine.replacement.data_rollback import DataRollback
 from sampan.engine.replacement.history import name_history
+from sampan.engine.replacement.policy import has_common_volume, read_policy
 from sampan.engine.replacement.replacer import ReplaceOptions, Replacer
 from sampan.engine.replacement.undo import ReplaceFailed
+from sampan.engine.updates.reconnect import list_names
 from sampan.errors import Conflict, NotFound, NotModified, SampanError
 from sampan.lib.concurrency.locks import KeyedLocks
 from sampan.lib.ids import ContainerId
@@ -45,6 +47,8 @@ class Release(Struct, frozen=True):
     image_id: Digest
     is_same: Callable[[str], bool]
     on_switch: Callable[[], Awaitable[None]]
+    on_stop: Callable[[Container], Awaitable[None]]  # before a replica is stopped for another
+    was_stopped: Callable[[Container], bool]
 
 
 class Installer(ContainerVerb, kw_only=True):
@@ -57,7 +61,9 @@ class Installer(ContainerVerb, kw_only=True):
         """Update running containers of one project. Raises ReplaceFailed if the release is bad."""
         key = name_history(self.registry.get(members[0]))
         async with self._projects.hold(key):  # no database is replaced under a migration
-            if not (running := [one for one in map(self._find_running, members) if one]):
+            if not (
+                running := [one for key in members if (one := self._find_member(key, release))]
+            ):
                 return
             migrations = self._list_migrations(running, release.is_same)
             for needed, condition, _ in (
@@ -72,18 +78,46 @@ class Installer(ContainerVerb, kw_only=True):
             await self.replacer.histories.note_change(
                 key, "auto-update", [one.id for one in due], saved
             )
+            formers = [await self.definitions.export(one) for one in (*migrations, *running)]
+            # A replica that still runs is tried before those that were stopped for it.
             for former in order_to_start(
-                [await self.definitions.export(one) for one in (*migrations, *running)]
+                [replace(one, StartedNs=int(not one.Running)) for one in formers]
             ):
-                if former.Id not in members:
+                if former.Id in members:
+                    await self._update(former.Id, running, release)
+                else:
                     await self._migrate(former, release, running[0])
-                    continue
-                await self.live.starts.until(partial(self._is_connected, former.Id), RECONNECTED_S)
-                async with self._replacing:
-                    if old := self._find_running(former.Id):
-                        heir = await self._replace(await self.definitions.export(old), release)
-                        facts = {"previous": old.image_id, "previous_image": old.image_name}
-                        self.publish(heir, "auto_update", digest=release.digest, **facts)
+
+    async def _update(
+        self, identifier: str, members: Sequence[Container], release: Release
+    ) -> None:
+        """Replace one container; stop its service's other replicas first if they share a volume."""
+        await self.live.starts.until(partial(self._is_connected, identifier), RECONNECTED_S)
+        async with self._replacing:
+            if (old := self._find_member(identifier, release)) is None:
+                return
+            for one in filter(None, (self._find_running(each.id) for each in members)):
+                is_fellow = one.id != old.id and list_names(one)[-1] == list_names(old)[-1]
+                may_share = read_policy(old.own_labels).share_volumes
+                if is_fellow and has_common_volume(old, one) and not may_share:
+                    await release.on_stop(one)
+                    await self.replacer.stopper.stop(one.id)
+            heir = await self._replace(await self.definitions.export(old), release)
+            if not old.state.running:
+                await self.replacer.starter.start(heir.id)
+            facts = {"previous": old.image_id, "previous_image": old.image_name}
+            self.publish(heir, "auto_update", digest=release.digest, **facts)
+
+    def _find_member(self, identifier: str, release: Release) -> Container | None:
+        one = self.registry.find(identifier)
+        return one if one and release.was_stopped(one) else self._find_running(identifier)
+
+    async def resume(self, name: str) -> None:
+        """Start a replica that an update has stopped, unless its whole service was stopped."""
+        if (one := self.registry.find(name)) and not one.state.running:
+            fellows = (each for each in self._list_project(one) if each.state.running)
+            if any(list_names(each)[-1] == list_names(one)[-1] for each in fellows):
+                await self.replacer.starter.start(one.id)
 
     def _find_running(self, identifier: str) -> Container | None:
         one = self.registry.find(identifier)

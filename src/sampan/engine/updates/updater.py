@@ -176,12 +176,18 @@ class ImageUpdater(ContainerVerb, kw_only=True):
     def _begin_due(self) -> None:
         """Attend to each group in which a container is due: a project's users of one repository."""
         now_ns, groups = gotime.now_ns(), dict[str, list[Watched]]()
+        busy = set(self._active)
         for one in self._list_watched():
-            if not self._explain_wait(one):
-                group = f"{name_history(one.container)} {one.reference.name}"
+            group, why = (
+                f"{name_history(one.container)} {one.reference.name}",
+                self._explain_wait(one),
+            )
+            if why == "updating":  # by a client, or an earlier daemon began it
+                busy.add(group)
+            elif not why:
                 groups.setdefault(group, []).append(one)
         for group, members in groups.items():
-            if group not in self._active and any(self._is_due(one, now_ns) for one in members):
+            if group not in busy and any(self._is_due(one, now_ns) for one in members):
                 self._active.add(group)
                 for one in members:
                     self._pushed.discard(one.subject)
@@ -210,7 +216,7 @@ class ImageUpdater(ContainerVerb, kw_only=True):
                     with self._noting_failure(takers):
                         await self._update(takers, release)
                         self._faults.pop(takers[0].subject, None)
-                await self._restart_dependants(members)
+                await self._finish(members)
         finally:
             self._active.discard(group)
         if any(one.subject in self._pushed for one in members):
@@ -237,13 +243,26 @@ class ImageUpdater(ContainerVerb, kw_only=True):
                 facts = {"reason": error.message, "image": first.container.image_name}
                 self.note(first.container, "update_failed", **facts)
 
-    async def _restart_dependants(self, members: list[Watched]) -> None:
+    async def _note_stop(self, container: Container) -> None:
+        watched = self._watch(container)
+        self.checker.get_history(watched).stopped.add(container.name)
+        await self.checker.save(watched)
+
+    def _was_stopped(self, container: Container) -> bool:
+        return container.name in self.checker.get_history(self._watch(container)).stopped
+
+    async def _finish(self, members: list[Watched]) -> None:
+        """Start the replicas that an update has left stopped, and restart its dependants."""
         begun = [(one, self.checker.get_history(one).begun_ns) for one in members]
         for one, begun_ns in begun:
+            if self._was_stopped(one.container):
+                with self._noting_failure([one]):
+                    await self.installer.resume(one.container.name)
             if begun_ns:
                 await self.installer.restart_dependants(one.container.name, begun_ns)
         for one in (one for one, begun_ns in begun if begun_ns):
-            self.checker.get_history(one).begun_ns = 0
+            history = self.checker.get_history(one)
+            history.begun_ns, history.stopped = 0, set()
             await self.checker.save(one)
 
     def _explain_wait(self, watched: Watched) -> str:
@@ -253,7 +272,7 @@ class ImageUpdater(ContainerVerb, kw_only=True):
             return "updating"
         if self.installer.is_awaited(one):
             return "runs first when a service with this image, which awaits it, is updated"
-        if not one.state.running or one.state.paused:
+        if one.state.paused or not (one.state.running or self._was_stopped(one)):
             return f"waits: the container is {one.state.status}"
         is_open = rules.is_open(window, now.tm_hour * 60 + now.tm_min)
         is_begun = self.checker.get_history(watched).begun_ns  # its migration may have run
@@ -279,7 +298,15 @@ class ImageUpdater(ContainerVerb, kw_only=True):
                 await self.checker.save(one)
             if due:
                 on_switch = partial(self.checker.move_tag, due[0], release)
-                ready = Release(release.tag, release.digest, new.id, first.is_same, on_switch)
+                ready = Release(
+                    release.tag,
+                    release.digest,
+                    new.id,
+                    first.is_same,
+                    on_switch,
+                    self._note_stop,
+                    self._was_stopped,
+                )
                 await self.installer.install([one.container.id for one in due], ready)
                 facts = {"tag": release.tag, "digest": release.digest}
                 log.info(fields("update.installed", name=first.container.name, **facts))
