@@ -32,7 +32,7 @@ from sampan.client.transport import EngineAddress
 from sampan.engine.backups import model
 from sampan.engine.backups.model import BackupSettings, JobOutcome, read_record, write_record
 from sampan.engine.backups.sources import EXCLUDED, DataSource, list_sources
-from sampan.errors import InvalidArgument, NotFound, SampanError
+from sampan.errors import InvalidArgument, NotFound, SampanError, Unavailable
 
 
 class BackupJob:
@@ -150,6 +150,13 @@ class BackupJob:
 
     def _list(self) -> None:
         state = read_record(self._folder / "state.json", model.BackupState)
+        try:
+            found = select_backups(self._open().restic.list_snapshots())
+        except Unavailable as error:  # the owner asks why the night's backup has failed
+            error.hint = error.hint or (
+                state.failure and f"the last backup failed: {state.failure}"
+            )
+            raise
         backups = [
             {
                 "ID": one.short_id,
@@ -161,7 +168,7 @@ class BackupJob:
                 "Problems": int(one.facts["problems"]),
                 "Test": state.tests.get(one.short_id, ""),
             }
-            for one in reversed(select_backups(self._open().restic.list_snapshots()))
+            for one in reversed(found)
         ]
         send(listing={"Backups": backups, "Next": state.due_ns // 10**9, "Failure": state.failure})
 

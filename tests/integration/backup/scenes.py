@@ -19,9 +19,11 @@ from programs import program
 KEY = "ahoy"
 
 
-def run_restic(repository, *words, key=KEY):
+def run_restic(repository, *words, key=KEY, stdin=b""):
     environment = {"RESTIC_PASSWORD": key, "RESTIC_REPOSITORY": str(repository)}
-    return subprocess.check_output(["/usr/bin/restic", "--no-cache", *words], env=environment)
+    return subprocess.check_output(
+        ["/usr/bin/restic", "--no-cache", *words], env=environment, input=stdin
+    )
 
 
 def cheapen_key(repository, key=KEY):

@@ -16,6 +16,7 @@ from integration.backup.scenes import (
     list_backups,
     make_repository,
     mounted_disk,
+    run_restic,
     write_files,
 )
 from integration.engine.scenes import (
@@ -112,6 +113,7 @@ def test_a_large_folder_waits_for_a_decision(engine, tmp_path):
     assert f"player: not started, since the data of {media} is missing" in refuse(
         engine.sampan, "restore"
     )
+    assert list_events(engine, since, type="backup")[-1]["Action"] == "restore-failed"
     assert list_states(engine) == {"player": "created", "other": "running"}
     assert ([path.name for path in conf.iterdir()], media.exists()) == (["ini"], False)
     write_files(media, {"film": "from elsewhere"})
@@ -179,6 +181,14 @@ def test_a_repository_above_the_data_is_refused(engine, tmp_path):
     for folder in (engine.home, tmp_path / "alice"):
         assert "can't lie above the data" in refuse(engine.sampan, "backup", "--to", folder)
         assert not (folder / "keys").exists()
+
+
+def test_a_repository_that_is_away_is_not_made_anew(engine, tmp_path):
+    (tmp_path / "repository").rename(tmp_path / "away")
+    refuse(engine.sampan, "backup")
+    assert "the last backup failed: " in refuse(engine.sampan, "backup", "ls")
+    assert not (tmp_path / "repository").exists()
+    assert read_status(engine)["runs"][-1]["result"] == "failed"
 
 
 def test_a_file_that_restic_leaves_out_makes_the_backup_incomplete(engine, tmp_path):
@@ -278,6 +288,33 @@ def test_a_backup_during_an_update_has_the_version_that_wrote_its_data(engine, t
     assert list_states(engine) == {"p-db-1": "running"}
     assert engine.inspect("p-db-1")["Config"]["Cmd"][2].startswith("echo new")
     assert engine.sampan("restore", "--dump", "p-db-1").stdout == "new\n"
+
+
+def test_a_backup_of_the_first_release_keeps_parents_and_repeats_no_run(engine, tmp_path):
+    home = tmp_path / "alice"
+    write_files(home, {"shop/conf/file": "text"})
+    home.chmod(0o700)
+    os.chown(home, 1000, 1000)
+    engine.start_idle("web", f"-v{home}/shop/conf:/conf")
+    engine.start_idle("run", "-l", "com.docker.job.run-id=1")
+    repository, path, saved = tmp_path / "repository", f"{home}/shop/conf", describe_files(home)
+    run_restic(repository, "backup", "--tag", "sampan=files", path)
+    [files] = json.loads(run_restic(repository, "snapshots", "--json"))
+    tree = {"path": path, "stored": path, "volume": "", "snapshot": files["short_id"]}
+    group = {
+        "name": "web",
+        "trees": [tree],
+        "containers": list(map(engine.inspect, ("web", "run"))),
+    }
+    index = json.dumps({"groups": [group], "volumes": [], "networks": []}).encode()
+    tags = f"sampan=index,parts={files['short_id']},volumes=0,containers=2,size=4,problems=0"
+    run_restic(
+        repository, "backup", "--tag", tags, "--stdin", "--stdin-filename=index.json", stdin=index
+    )
+    engine.remove_containers()
+    shutil.rmtree(home)
+    engine.sampan("restore")
+    assert (describe_files(home), list_states(engine)) == (saved, {"web": "running"})
 
 
 def test_what_does_not_fit_is_refused_before_it_empties_the_trash(tmp_path):

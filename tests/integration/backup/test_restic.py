@@ -3,7 +3,8 @@
 import hashlib
 import signal
 import threading
-from http.server import BaseHTTPRequestHandler, HTTPServer
+from contextlib import contextmanager
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
 import pytest
@@ -26,6 +27,16 @@ def open_repository(request, tmp_path, monkeypatch):
         return restic.Restic(settings, tmp_path / "cache", "engine")
 
     return open_repository
+
+
+@contextmanager
+def serving(handler):
+    with ThreadingHTTPServer(("127.0.0.1", 0), handler) as server:
+        threading.Thread(target=server.serve_forever, args=(0.01,)).start()
+        try:
+            yield f"rest:http://127.0.0.1:{server.server_port}/"
+        finally:
+            server.shutdown()
 
 
 def test_signals_cost_a_stream_no_bytes(open_repository, tmp_path):
@@ -65,14 +76,34 @@ def test_the_first_contact_has_a_time_limit(open_repository, monkeypatch):
 
     released = threading.Event()
     monkeypatch.setattr(restic, "_CONTACT_S", 1)
-    with HTTPServer(("127.0.0.1", 0), Broken) as server:
-        threading.Thread(target=server.serve_forever, args=(0.01,)).start()
-        try:
-            with pytest.raises(Unavailable, match="didn't answer within 1 s"):
-                open_repository(f"rest:http://127.0.0.1:{server.server_port}/").list_snapshots()
-        finally:
-            released.set()
-            server.shutdown()
+    with serving(Broken) as address, pytest.raises(Unavailable, match="didn't answer within 1 s"):
+        open_repository(address).list_snapshots()
+    released.set()
+
+
+def test_a_new_bucket_is_made_before_it_is_read(open_repository):
+    class Bucket(BaseHTTPRequestHandler):
+        def answer(self, status, body=b""):
+            self.send_response(status if written else 500)  # which restic 0.18 retries for long
+            self.send_header("Content-Length", str(len(body)))
+            self.end_headers()
+            self.wfile.write(body)
+
+        def do_HEAD(self):
+            self.answer(404)
+
+        def do_GET(self):
+            self.answer(200, b"[]")
+
+        def do_POST(self):
+            self.rfile.read(int(self.headers["Content-Length"]))
+            written.append(self.path)
+            self.answer(200)
+
+    written = []
+    with serving(Bucket) as address:
+        assert open_repository(address).open_or_create() == []
+    assert written[-1] == "/config"
 
 
 def test_the_user_learns_why_restic_waits(tmp_path, monkeypatch, capfdbinary):

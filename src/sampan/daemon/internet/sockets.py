@@ -16,7 +16,7 @@ async def open_sockets(core: Core, containers: ContainerSockets) -> HostSockets:
     await of_host.load()
 
     def load_restored(event: EngineEvent) -> None:
-        if event.action == "restore":
+        if event.action in {"restore", "restore-failed"}:
             core.background.spawn(of_host.load(), what="restored sockets")
 
     core.events.observers.append(load_restored)

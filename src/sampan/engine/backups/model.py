@@ -23,7 +23,8 @@ RunResult = Literal["complete", "incomplete", "passed", "failed", "missed", "can
 BESIDE_OTHERS = ("list", "dump", "plan")  # the jobs that change nothing
 
 # Files and folders below the data root that every backup saves. A restore of the whole engine
-# writes those that are missing before any container starts, and publishes `restore` at its end.
+# writes those that are missing before any container starts, and ends with the event `restore` or
+# `restore-failed`.
 ENGINE_FILES = ("alerts.json", "domains/caddy/storage", "sockets.json")
 
 

@@ -62,8 +62,8 @@ class BackupResults(ContainerVerb, kw_only=True):
             await self.store()
             if error:
                 log.warning(fields("backup.job_failed", kind=kind, reason=error))
-            elif kind == "restore":
-                self.events.publish("backup", kind, backup)
+            if kind == "restore" and backup:  # a failed one may have restored a part
+                self.events.publish("backup", "restore-failed" if error else kind, backup)
         elif kind == "test":
             if backup:
                 state.tested_ns = now_ns()
