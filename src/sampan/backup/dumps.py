@@ -38,7 +38,8 @@ _READ = r"""get() {
 _MYSQL = """
 if get MARIADB_RANDOM_ROOT_PASSWORD MYSQL_RANDOM_ROOT_PASSWORD; then
   get MARIADB_USER MYSQL_USER || { echo root has a random password: set MYSQL_USER >&2; exit 1; }
-  set -- --user="$value" --no-tablespaces; get MARIADB_PASSWORD MYSQL_PASSWORD
+  set -- --user="$value" --no-tablespaces --loose-set-gtid-purged=OFF  # or else it needs root
+  get MARIADB_PASSWORD MYSQL_PASSWORD
 else set -- --user=root; get MARIADB_ROOT_PASSWORD MYSQL_ROOT_PASSWORD; fi
 MYSQL_PWD=$value exec "$(command -v mariadb-dump || echo mysqldump)" "$@" \
   --all-databases --single-transaction --routines --events"""

@@ -96,7 +96,7 @@ def test_a_new_bucket_is_made_before_it_is_read(open_repository):
             self.answer(200, b"[]")
 
         def do_POST(self):
-            self.rfile.read(int(self.headers["Content-Length"]))
+            self.rfile.read(int(self.headers.get("Content-Length", len("0\r\n\r\n"))))
             written.append(self.path)
             self.answer(200)
 
