@@ -35,14 +35,16 @@ _READ = r"""get() {
   done
   return 1
 }"""
+# For a user, mysqldump 9 finds nothing by --all-databases, and may read no tablespaces or GTIDs.
 _MYSQL = """
 if get MARIADB_RANDOM_ROOT_PASSWORD MYSQL_RANDOM_ROOT_PASSWORD; then
-  get MARIADB_USER MYSQL_USER || { echo root has a random password: set MYSQL_USER >&2; exit 1; }
-  set -- --user="$value" --no-tablespaces --loose-set-gtid-purged=OFF  # or else it needs root
+  get MARIADB_USER MYSQL_USER && user=$value && get MARIADB_DATABASE MYSQL_DATABASE ||
+    { echo root has a random password: set MYSQL_USER and MYSQL_DATABASE >&2; exit 1; }
+  set -- --user="$user" --no-tablespaces --loose-set-gtid-purged=OFF --databases "$value"
   get MARIADB_PASSWORD MYSQL_PASSWORD
-else set -- --user=root; get MARIADB_ROOT_PASSWORD MYSQL_ROOT_PASSWORD; fi
-MYSQL_PWD=$value exec "$(command -v mariadb-dump || echo mysqldump)" "$@" \
-  --all-databases --single-transaction --routines --events"""
+else set -- --user=root --all-databases; get MARIADB_ROOT_PASSWORD MYSQL_ROOT_PASSWORD; fi
+MYSQL_PWD=$value exec "$(command -v mariadb-dump || echo mysqldump)" \
+  --single-transaction --routines --events "$@" """
 _POSTGRES = """
 get POSTGRESQL_POSTGRES_PASSWORD && user= || {
   get POSTGRES_USER POSTGRESQL_USERNAME; user=$value; get POSTGRES_PASSWORD POSTGRESQL_PASSWORD; }

@@ -96,6 +96,7 @@ class Server:
         maria = {
             "MARIADB_RANDOM_ROOT_PASSWORD": "1",
             "MARIADB_USER": "ann",
+            "MARIADB_DATABASE": "shop",
             "MARIADB_PASSWORD": "o d$$d",
         }
         checks = {name: f"{client} '{TABLE}'" for name, client in CLIENTS.items()}

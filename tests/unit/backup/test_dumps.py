@@ -9,9 +9,10 @@ from sampan.backup.dumps import render_command
 
 SECRET = "s$e `c'r\"et\\"
 TOLD = 'echo "$*"; printf %s "$MYSQL_PWD$PGPASSWORD"; cat'
+ANN = {"MYSQL_USER": "a", "MYSQL_DATABASE": "shop"}
 CASES = [
     ("mysql", "MYSQL_ROOT_PASSWORD", {}, "--user=root"),
-    ("mysql", "MYSQL_PASSWORD", {"MYSQL_RANDOM_ROOT_PASSWORD": "1", "MYSQL_USER": "a"}, "--user=a"),
+    ("mysql", "MYSQL_PASSWORD", {"MYSQL_RANDOM_ROOT_PASSWORD": "1", **ANN}, "--user=a"),
     ("mariadb", "MARIADB_ROOT_PASSWORD", {"MARIADB_RANDOM_ROOT_PASSWORD": ""}, "--user=root"),
     ("postgres", "POSTGRES_PASSWORD", {"POSTGRES_USER": "ann"}, "--username=ann"),
     (
