@@ -18,7 +18,7 @@ from sampan.engine.backups.sources import find_folder, is_within
 from sampan.engine.definitions.model import EngineDefinitions
 from sampan.errors import Conflict, InvalidArgument, NotFound
 from sampan.volumes.model import LocalVolume
-from sampan.volumes.snapshots import DATA, VolumeSnapshots
+from sampan.volumes.snapshots import DATA, VolumeSnapshots, name_replaced
 from sampan.wire import codec
 from sampan.wire.volumes import VolumeCreate, VolumeView
 
@@ -128,7 +128,7 @@ class FileRestorer:
     def _swap_volume(self, tree: SavedTree, place: Path, target: Path) -> Path:
         """Give a volume the fetched files, and keep its own as a snapshot; return that folder."""
         snapshots = VolumeSnapshots(LocalVolume(tree.volume, "local", target, 0))
-        (draft := place.with_name(name := placing.name_kept())).mkdir(0o700)
+        (draft := place.with_name(name := name_replaced())).mkdir(0o700)
         place.rename(draft / DATA)
         snapshots.add(name, draft)
         snapshots.exchange(folder := snapshots.get(name).folder)

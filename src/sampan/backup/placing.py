@@ -2,13 +2,12 @@
 
 Files are restored into a folder on their target's file system and then renamed, so nothing is half
 there. A link in the job's folder names each such folder outside it. Nothing is deleted: what gives
-way is renamed to NAME.before-restore-TIME.
+way is renamed to NAME.replaced-TIME.
 """
 
 import os
 import secrets
 import shutil
-import time
 from collections.abc import Sequence
 from contextlib import ExitStack, suppress
 from pathlib import Path
@@ -23,6 +22,7 @@ from sampan.linux.beneath import open_beneath
 from sampan.linux.mountinfo import find_mount
 from sampan.linux.mounts import list_mounts_below
 from sampan.volumes.folders import remove_folder, sync_folder
+from sampan.volumes.snapshots import name_replaced
 
 _RESERVE_BYTES = 1 << 30  # of a disk, or a twentieth if that is less, stay free for the others
 _FOLDER = os.O_RDONLY | os.O_DIRECTORY
@@ -75,10 +75,8 @@ def remove_stages(work: Path) -> None:
         remove_folder(link.readlink())
 
 
-def _measure_room(session: BackupSession, stage: Path, *, spares_trash: bool) -> int:
+def _measure_room(stage: Path) -> int:
     disk = shutil.disk_usage(stage)
-    if spares_trash and stage.stat().st_dev == session.work.stat().st_dev:
-        return disk.free - compute_reserve_bytes(disk.total)
     return disk.free - min(_RESERVE_BYTES, disk.total // 20)
 
 
@@ -86,24 +84,23 @@ def _check_room(session: BackupSession, stage: Path, trees: list[SavedTree]) -> 
     needed_bytes = sum(tree.disk_bytes for tree in trees)
     holes_bytes = sum(max(tree.size_bytes - tree.disk_bytes, 0) for tree in trees)
     needed_bytes += holes_bytes if holes_bytes and not session.restic.keeps_holes else 0
-    for spares_trash in (False, True):
-        room_bytes = max(_measure_room(session, stage, spares_trash=spares_trash), 0)
-        if needed_bytes > room_bytes and not (spares_trash and _is_trash_empty(session)):
-            raise Unavailable(
-                f"no room: the files need {human_size(needed_bytes)}, and {stage.parent} can spare "
-                f"{human_size(room_bytes)}{' without emptying the trash' if spares_trash else ''}"
-            )
-
-
-def _is_trash_empty(session: BackupSession) -> bool:
-    return not session.client.get("/trash")["Items"]
+    disk, room_bytes, how = shutil.disk_usage(stage), _measure_room(stage), ""
+    spared_bytes = disk.free - compute_reserve_bytes(disk.total)
+    is_near = needed_bytes > spared_bytes and stage.stat().st_dev == session.work.stat().st_dev
+    if is_near and session.client.get("/trash")["Items"]:
+        room_bytes, how = spared_bytes, " without emptying the trash"
+    if needed_bytes > max(room_bytes, 0):
+        raise Unavailable(
+            f"no room: the files need {human_size(needed_bytes)}, and {stage.parent} can spare "
+            f"{human_size(max(room_bytes, 0))}{how}"
+        )
 
 
 def _fetch(session: BackupSession, stage: Path, token: str, trees: list[SavedTree]) -> None:
-    before_bytes = _measure_room(session, stage, spares_trash=False)
+    before_bytes = _measure_room(stage)
 
     def watch() -> None:
-        if (room_bytes := _measure_room(session, stage, spares_trash=False)) < 0:
+        if (room_bytes := _measure_room(stage)) < 0:
             raise Unavailable(f"no room to restore the files in {stage.parent}")
         session.steps.show(max(before_bytes - room_bytes, 0), sum(one.disk_bytes for one in trees))
 
@@ -113,10 +110,8 @@ def _fetch(session: BackupSession, stage: Path, token: str, trees: list[SavedTre
     sync_folder(stage)
 
 
-def name_kept(name: str = "") -> str:
-    """Return the name for a file or, without `name`, for a snapshot that gives way to a restore."""
-    short, moment = name.encode()[:200].decode(errors="ignore"), time.strftime("%Y%m%d-%H%M%S")
-    return f"{short}{short and '.'}before-restore-{moment}-{secrets.token_hex(1)}"
+def _name_kept(name: str) -> str:
+    return f"{name.encode()[:200].decode(errors='ignore')}.{name_replaced()}"
 
 
 def list_own_entries(folder: Path) -> list[str]:
@@ -134,7 +129,7 @@ def put_tree(source: Path, target: Path) -> Path | None:
     if not os.path.lexists(target) or (source.is_dir() and _is_empty(target)):
         source.rename(target)
         return None
-    kept = source.rename(target.with_name(name_kept(target.name)))
+    kept = source.rename(target.with_name(_name_kept(target.name)))
     libc.exchange(libc.AT_FDCWD, kept, libc.AT_FDCWD, target)
     return kept
 
@@ -145,7 +140,7 @@ def _is_empty(folder: Path) -> bool:
 
 def _fill_mount(source: Path, target: Path) -> Path | None:
     """Give a disk of its own the folder's entries and attributes, as it can't be renamed."""
-    own, kept, facts = list_own_entries(target), target / name_kept(), source.stat()
+    own, kept, facts = list_own_entries(target), target / name_replaced(), source.stat()
     present = [one for one in target.iterdir() if str(one) not in own]
     (target / UNFINISHED).touch()
     for entry in present:
@@ -176,7 +171,7 @@ def put_part(source: Path, target: Path, parts: Sequence[str], *, replace: bool)
             return ""
         if not replace:
             raise refuse_overwriting("/".join(parts))
-        os.rename(name, kept := name_kept(name), src_dir_fd=old, dst_dir_fd=new)
+        os.rename(name, kept := _name_kept(name), src_dir_fd=old, dst_dir_fd=new)
         libc.exchange(new, kept, new, name)
         return kept
 

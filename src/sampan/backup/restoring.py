@@ -133,12 +133,11 @@ class EngineRestorer:
         present = {one.Name for one in session.export().Jobs} if self._wanted.Jobs else set()
         for job in (one for one in self._wanted.Jobs if one.Name not in present):
             with session.attempt(f"job {job.Name}"):
-                image = job.request.Image
-                session.ensure_image(index, index.job_images.get(image, ""), tagged=True)
+                image = index.job_images.get(job.request.Image, "")
+                session.ensure_image(index, image, tagged=True)
                 missing = self._find_missing(list_job_mounts(job))
-                session.create(
-                    EngineDefinitions(Jobs=[replace(job, Paused=job.Paused or bool(missing))])
-                )
+                restored = replace(job, Paused=True) if missing else job
+                session.create(EngineDefinitions(Jobs=[restored]))
                 send(text=f"Restored job {job.Name}")
                 if missing:
                     raise Conflict(f"paused, since the data of {missing} is missing")

@@ -167,12 +167,12 @@ def test_a_volume_a_file_and_a_dump_are_restored_and_nothing_is_lost(shop):
     assert shop.run("cat /one/a*/b/file; stat -c %u /one/a*") == "text\n7\n"
     shop.run("echo newer > '/one/a[1]/b/file'")
     sampan("restore", "--replace", "shop_one:a[1]/b/file")
-    assert shop.run("cat /one/a*/b/file /one/a*/b/file.before-restore-*") == "text\nnewer\n"
+    assert shop.run("cat /one/a*/b/file /one/a*/b/file.replaced-*") == "text\nnewer\n"
     shop.engine.docker("run", "--rm", "-v", "copy:/one", "busybox", "touch", "/one/old")
-    sampan("restore", "--as", "copy", "--replace", "shop_one")
+    said = sampan("restore", "--as", "copy", "--replace", "shop_one").stdout
     copy = ("run", "--rm", "-v", "copy:/one", "busybox", "sh", "-c", f"ls /one/old; {LIST}")
     assert shop.engine.docker(*copy).stdout == shop.files
-    sampan("volume", "rollback", "copy")
+    sampan("volume", "rollback", "copy", re.search(r"snapshot (\S+)", said)[1])
     assert shop.engine.run_script("ls /one", "-v", "copy:/one").stdout == "old\n"
     assert sampan("restore", "--dump", "shop-app-1").stdout == "dumped ahoy\n"
 

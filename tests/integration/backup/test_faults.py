@@ -151,7 +151,7 @@ def test_a_project_or_a_file_comes_back_alone_and_what_gives_way_is_kept(engine,
     )
     sampan("restore", "--project", "p", "--replace")
     assert (describe_files(blog), list_states(engine)) == (saved, {"p-web-1": "running"})
-    assert [path.read_text() for path in tmp_path.glob("blog.before-restore-*/db/rows")] == ["new"]
+    assert [path.read_text() for path in tmp_path.glob("blog.replaced-*/db/rows")] == ["new"]
 
 
 def test_data_on_a_disk_of_its_own_is_restored_there(engine, tmp_path):
@@ -230,10 +230,15 @@ def test_a_lasting_fault_costs_neither_the_others_nor_the_last_good_backup(engin
 def test_a_pause_that_takes_too_long_costs_only_its_project(engine):
     start_script(engine.docker, "busy", "while sleep 0.02; do echo >> /d/n; done", "-vbusy:/d")
     engine.run_script("echo text > /d/file", "-vcalm:/d")
+    engine.sampan("job", "create", "--schedule", "0 0 1 1 *", "-vbusy:/d", "sum", BUSYBOX, "true")
     assert "--max-pause" in refuse(engine.sampan, "backup", "--max-pause", "1ms")
     assert [one["name"] for one in read_status(engine)["unsaved"]] == ["busy"]
+    engine.sampan("job", "rm", "sum")
     tidy(engine)
-    assert "the data of volume busy is missing" in refuse(engine.sampan, "restore")
+    assert refuse(engine.sampan, "restore").count("the data of volume busy is missing") == 2
+    [job] = engine.call("GET", "/sampan/definitions")["Jobs"]
+    engine.sampan("job", "rm", "sum")
+    assert (job["Paused"], list_states(engine)) == (True, {"busy": "created"})
     assert engine.run_script("cat /d/file", "-vcalm:/d").stdout == "text\n"
 
 

@@ -183,16 +183,11 @@ class _SourceFinder:
             else:
                 continue
             found.append(source)
-            places = [mount.Destination, *source.names]  # a label may name either side
-            if not any(is_within(place, excluded) for place in places):
+            if not is_within(place := mount.Destination, excluded):
                 source.is_wanted |= is_saved or mount.Type == "volume"
                 source.is_needed |= user.has_run and not user.is_passing
-            self._labelled |= {
-                source.path + path.removeprefix(place)
-                for place in places
-                for path in excluded
-                if is_within(path, [place])
-            }
+            ends = (path.removeprefix(place) for path in excluded if is_within(path, [place]))
+            self._labelled |= {source.path + end for end in ends}
         if is_saved and folder != "/":
             files = self._list_project_files(Path(folder), user.labels)
             found += [self.add_path(file, is_wanted=True) for file in files]

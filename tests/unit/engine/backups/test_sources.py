@@ -79,7 +79,7 @@ def test_a_project_has_the_files_that_it_names(judge, tmp_path):
 def test_a_label_excludes_nothing_that_another_container_needs(judge, tmp_path):
     media = tmp_path / "media"
     player = use("player", media, labels={EXCLUDE: "/in/media/"})
-    assert judge(player) == judge(use("by host", media, labels={EXCLUDE: str(media)}))
+    assert judge(use("namesake", media, labels={EXCLUDE: str(media)})) == {"media": []}
     assert judge(player) == {"media": "excluded"}
     assert judge(player, use("editor", media / "films")) == {"media": "excluded", "media/films": []}
     browser = use("browser", media, labels={EXCLUDE: "/in/media/films"})
