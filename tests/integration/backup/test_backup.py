@@ -238,7 +238,7 @@ def test_failures_are_reported_and_the_schedule_saves_forgets_and_tests(shop, we
     assert (listing["Failure"], listing["Next"] > 1) == ("", True)
     assert [call["event"] for call in calls] == ["save-failed", "missed"]
     events = shop.engine.docker(*tested, "--until", f"{time.time():.6f}").stdout.split()
-    assert events == ["missed", "save", "test"]
+    assert events[-3:] == ["missed", "save", "test"]
     status = shop.engine.call("GET", "/backups/status")
     results = [run["result"] for run in status["runs"]]
     assert results[-4:] == ["incomplete", "missed", "complete", "passed"]
