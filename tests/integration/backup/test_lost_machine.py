@@ -167,12 +167,12 @@ class Server:
         objects["Bans"] = {
             name: bans for name, one in histories if (bans := json.loads(one)["failures"])
         }
-        for kind in ("Containers", "Volumes"):
+        for kind in ("Containers", "Volumes", "Networks"):
             objects[kind].sort(key=lambda one: one["Name"])
         shown = {one: self.engine.inspect(f"shop-{one}-1")["Config"] for one in ("web", *CLIENTS)}
         return {
             "files": files,
-            "objects": objects,
+            **objects,
             "shown": shown,
             "web": self.run("web", LOOK),
         }, rights
@@ -215,7 +215,8 @@ def test_a_restored_machine_is_like_the_lost_one(disk, kind, restic, tmp_path, m
             new.sampan("restore", "--from", *server.source, timeout=300)
             server.compose("up", "-d", "--wait", "--no-recreate")
             after, new_rights = server.describe()
-            assert after == before
+            for part in before:
+                assert after[part] == before[part], part
             assert len(common := rights.keys() & new_rights.keys()) > 1000
             assert {name: new_rights[name] for name in common} == {
                 name: rights[name] for name in common
