@@ -1,4 +1,4 @@
-"""Long checks of backups, too slow for the suite. As root, in the folder `tests`:
+"""Long checks of backups, too slow for the suite. As root, with PYTHONPATH=tests:
 
 python -m bench.reliability.backups databases ROUNDS    real servers under writes
 python -m bench.reliability.backups kills ROUNDS        kill -9 during backups and restores
