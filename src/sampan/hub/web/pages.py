@@ -5,21 +5,19 @@ raw HTML and sanitised after that all the same; images from elsewhere become lin
 mustn't tell other servers who reads it.
 """
 
-import hashlib
 import time
 import zlib
 from collections.abc import Mapping
 from datetime import UTC, datetime
-from importlib import resources
 from typing import Any
 from urllib.parse import quote, urlencode
 
 import nh3
-from jinja2 import Environment, PackageLoader, StrictUndefined
 from markdown_it import MarkdownIt
 from markupsafe import Markup
 
 from sampan.hub.accounts.repository_access import HubRepository
+from sampan.lib.look.pages import make_environment
 
 NOTES = {
     "saved": "Saved.",
@@ -72,13 +70,7 @@ class Pages:
         self._markdown = MarkdownIt("commonmark", {"html": False}).enable(
             ["table", "strikethrough"]
         )
-        self._environment = Environment(
-            loader=PackageLoader("sampan.hub.web"),
-            autoescape=True,
-            undefined=StrictUndefined,
-            trim_blocks=True,
-            lstrip_blocks=True,
-        )
+        self._environment = make_environment("sampan.hub.web")
         self._environment.filters |= {
             "size": format_size,
             "ago": format_age,
@@ -90,11 +82,8 @@ class Pages:
             "page": make_repository_path,
             "hue": choose_hue,
         }
-        self._environment.globals |= {
-            "style_version": _hash_style(),
-            "query_with": change_query,
-        }
-        for name in _COMPILED_AHEAD:
+        self._environment.globals["query_with"] = change_query
+        for name in ("frame.html", *_COMPILED_AHEAD):
             self._environment.get_template(name)
 
     def render(self, template: str, values: Mapping[str, Any], *, note: str = "") -> str:
@@ -181,16 +170,3 @@ def format_moment(time_ns: int | None) -> str:
     if time_ns is None:
         return ""
     return f"{datetime.fromtimestamp(time_ns / 10**9, UTC):%Y-%m-%d %H:%M} UTC"
-
-
-def read_static_file(name: str) -> bytes | None:
-    """Read a file of the package's static folder; None if there is no such file."""
-    folder = resources.files("sampan.hub.web") / "static"
-    known = {entry.name for entry in folder.iterdir()}
-    return (folder / name).read_bytes() if name in known else None
-
-
-def _hash_style() -> str:
-    """Hash the style sheet and the script, so that browsers fetch changed ones."""
-    files = (read_static_file("hub.css") or b"") + (read_static_file("copy.js") or b"")
-    return hashlib.sha256(files).hexdigest()[:10]

@@ -43,6 +43,7 @@ from sampan.hub.web.views import (
     webhooks,
 )
 from sampan.hub.web.visit import Page, Reply, SignInNeeded, SiteRoute, View, Visit, open_visit
+from sampan.lib.look.pages import send_static
 
 log = logging.getLogger(__name__)
 
@@ -135,7 +136,7 @@ class Site:
         self._views = (*more, *VIEWS)
 
     def routes(self) -> list[web.RouteDef]:
-        found = [web.get("/static/{name}", front.send_static, allow_head=True)]
+        found = [web.get("/static/{name}", partial(send_static, "sampan.hub.web"))]
         for method, path, view in self._views:
             found.append(web.route(method, path, partial(self._run, view)))  # GET brings HEAD
         return found

@@ -35,6 +35,7 @@ from sampan.hub.exchange import HubRequest, Paging, describe_error
 from sampan.hub.path_prefix import put_below
 from sampan.hub.services import HubServices
 from sampan.hub.web.pages import Pages, make_repository_path
+from sampan.lib.look.pages import SECURITY_HEADERS
 
 SESSION, VISIT, THEME = "sampan_session", "sampan_visit", "sampan_theme"
 THEMES = ("light", "dark")
@@ -45,17 +46,6 @@ _FORMS_FOR_ALL = frozenset(
 )
 _LINKS_FOR_ALL = ("/password/", "/confirm/", "/invitation/")  # in letters
 _DIGITS = re.compile(r"[0-9]{1,6}")
-
-SECURITY_HEADERS = {
-    "Content-Security-Policy": (
-        "default-src 'none'; style-src 'self'; script-src 'self'; img-src 'self' data:; "
-        "form-action 'self'; base-uri 'none'; frame-ancestors 'none'"
-    ),
-    "X-Content-Type-Options": "nosniff",
-    "X-Frame-Options": "DENY",
-    "Referrer-Policy": "same-origin",
-    "Cross-Origin-Opener-Policy": "same-origin",
-}
 
 
 class SignInNeeded(Unauthenticated):

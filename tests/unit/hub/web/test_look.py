@@ -1,12 +1,11 @@
-"""The pages use one palette."""
+"""The pages of the hub and the dashboard use one palette."""
 
 import re
-
-from sampan.hub.web.pages import read_static_file
+from importlib import resources
 
 
 def test_every_colour_is_said_once():
-    style = (read_static_file("hub.css") or b"").decode()
+    style = "".join(file.read_text() for file in resources.files("sampan").glob("**/static/*.css"))
     defined = re.findall(r"^ *(--[\w-]+):", style, re.MULTILINE)
     assert len(defined) == len(set(defined)) > 20
     used = set(re.findall(r"var\((--[\w-]+)\)", style))

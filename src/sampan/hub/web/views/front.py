@@ -1,6 +1,5 @@
-"""The landing page and dashboard, search, static files, the theme switch."""
+"""The landing page and dashboard, search, the theme switch."""
 
-import mimetypes
 from collections.abc import Callable
 from functools import partial
 from typing import Any
@@ -11,27 +10,9 @@ from sqlalchemy import Connection
 from sampan.hub.accounts import organisations, users
 from sampan.hub.accounts.permissions import OrgRole
 from sampan.hub.repositories import catalog
-from sampan.hub.web.pages import read_static_file
 from sampan.hub.web.visit import THEME, THEMES, YEAR_S, Reply, Visit, keep_local_path
 
-KEEP_S = 7 * 24 * 3600
 _PER_PAGE = 20
-
-
-async def send_static(request: web.Request) -> web.StreamResponse:
-    name = request.match_info["name"]
-    body = read_static_file(name)
-    if body is None:
-        raise web.HTTPNotFound
-    kind = mimetypes.guess_type(name)[0] or "application/octet-stream"
-    return web.Response(
-        body=body,
-        content_type=kind,
-        headers={
-            "Cache-Control": f"public, max-age={KEEP_S}",
-            "X-Content-Type-Options": "nosniff",
-        },
-    )
 
 
 async def send_favicon(visit: Visit) -> web.StreamResponse:

@@ -15,27 +15,31 @@ async function copyText(text) {
   }
 }
 
-for (const command of document.querySelectorAll("code.command")) {
-  const button = document.createElement("button");
-  button.type = "button";
-  button.className = "copy";
-  button.textContent = "Copy";
-  button.dataset.copy = command.textContent.trim();
-  command.classList.add("copied");
-  command.append(button);
+function addCopyButtons(root) {
+  for (const command of root.querySelectorAll("code.command")) {
+    const button = document.createElement("button");
+    button.type = "button";
+    button.className = "copy";
+    button.textContent = "Copy";
+    button.dataset.copy = command.textContent.trim();
+    command.classList.add("copied");
+    command.append(button);
+  }
+
+  for (const button of root.querySelectorAll("button[data-copy]")) {
+    const face = button.firstChild;
+    button.hidden = false;
+    button.title = "Copy " + button.dataset.copy;
+    button.addEventListener("click", async () => {
+      await copyText(button.dataset.copy);
+      button.focus();
+      button.replaceChildren(face.nodeType === Node.TEXT_NODE ? "Copied" : "✓");
+      setTimeout(() => button.replaceChildren(face), 2000);
+    });
+  }
 }
 
-for (const button of document.querySelectorAll("button[data-copy]")) {
-  const face = button.firstChild;
-  button.hidden = false;
-  button.title = "Copy " + button.dataset.copy;
-  button.addEventListener("click", async () => {
-    await copyText(button.dataset.copy);
-    button.focus();
-    button.replaceChildren(face.nodeType === Node.TEXT_NODE ? "Copied" : "✓");
-    setTimeout(() => button.replaceChildren(face), 2000);
-  });
-}
+addCopyButtons(document);
 
 for (const all of document.querySelectorAll("input[name=all]")) {
   const boxes = [...all.form.querySelectorAll("input[name=tag]")];

@@ -1,0 +1,58 @@
+"""Templates, static files and headers for a package's pages, together with the shared ones.
+
+Such a package has the folders `templates` and `static`, and its pages extend `frame.html`.
+Everything in a template is escaped, and an undefined name is an error.
+"""
+
+import hashlib
+import mimetypes
+from importlib import resources
+from importlib.resources.abc import Traversable
+
+from aiohttp import web
+from jinja2 import ChoiceLoader, Environment, PackageLoader, StrictUndefined
+
+_SHARED = "sampan.lib.look"
+_KEEP_S = 7 * 24 * 3600
+
+# These forbid frames, scripts in the page itself, and content from elsewhere.
+SECURITY_HEADERS = {
+    "Content-Security-Policy": (
+        "default-src 'none'; style-src 'self'; script-src 'self'; img-src 'self' data:; "
+        "form-action 'self'; base-uri 'none'; frame-ancestors 'none'"
+    ),
+    "X-Content-Type-Options": "nosniff",
+    "X-Frame-Options": "DENY",
+    "Referrer-Policy": "same-origin",
+    "Cross-Origin-Opener-Policy": "same-origin",
+}
+
+
+def make_environment(package: str) -> Environment:
+    """Return the package's templates. `style_version` makes browsers fetch changed files."""
+    environment = Environment(
+        loader=ChoiceLoader([PackageLoader(package), PackageLoader(_SHARED)]),
+        autoescape=True,
+        undefined=StrictUndefined,
+        trim_blocks=True,
+        lstrip_blocks=True,
+    )
+    content = b"".join(file.read_bytes() for file in _list_static(package))
+    environment.globals["style_version"] = hashlib.sha256(content).hexdigest()[:10]
+    return environment
+
+
+async def send_static(package: str, request: web.Request) -> web.Response:
+    """Answer `/static/{name}` with the package's file, or with a shared one."""
+    for file in _list_static(package):
+        if file.name == request.match_info["name"]:
+            headers = {"Cache-Control": f"public, max-age={_KEEP_S}"}
+            headers["X-Content-Type-Options"] = "nosniff"
+            kind = mimetypes.guess_type(file.name)[0]
+            return web.Response(body=file.read_bytes(), content_type=kind, headers=headers)
+    raise web.HTTPNotFound
+
+
+def _list_static(package: str) -> list[Traversable]:
+    folders = (resources.files(name) / "static" for name in (package, _SHARED))
+    return sorted((file for folder in folders for file in folder.iterdir()), key=str)
