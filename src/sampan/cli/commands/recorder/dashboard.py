@@ -1,0 +1,34 @@
+"""`sampan dashboard`: serve pages about the engine until interrupted."""
+
+from sampan.cli.command import Command, Exit
+from sampan.cli.context import Context
+from sampan.cli.flags import Flag, Flags
+
+
+def _name_engine(context: Context) -> list[str]:
+    """Return the options with which a copied command reaches this engine from another terminal."""
+    if context.engine_name == "default" and context.environment.get("DOCKER_HOST", context.host):
+        return ["-H", context.default_address]
+    is_chosen = context.chosen or context.environment.get("DOCKER_CONTEXT")
+    return ["--context", context.engine_name] if is_chosen else []
+
+
+def run_dashboard(context: Context, flags: Flags, _arguments: list[str]) -> None:
+    host, _, port = (address := flags.text("listen")).rpartition(":")
+    if not (host and port.isdecimal() and int(port) < 65536):
+        raise Exit(1, f"invalid address {address!r}: it is HOST:PORT, such as 127.0.0.1:9400")
+    try:
+        from sampan.dashboard.main import serve
+    except ModuleNotFoundError as error:
+        advice = "install Sampan again, with its extra [dashboard]"
+        raise Exit(1, f"the dashboard needs Jinja2 ({error.name} is missing); {advice}") from error
+    serve(context.client, host.strip("[]"), int(port), _name_engine(context))
+
+
+DASHBOARD = Command(
+    run_dashboard,
+    "[OPTIONS]",
+    flags=(Flag("--listen string", "Address to serve on", default="127.0.0.1:9400"),),
+    description="Show status, load, logs and backups in a browser. The pages only read.\n"
+    "Whoever has the printed address can read all logs until this command ends.",
+)

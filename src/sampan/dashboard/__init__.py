@@ -1,0 +1,1 @@
+"""`sampan dashboard`: pages that only read, made from the engine's API."""

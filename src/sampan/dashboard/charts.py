@@ -1,0 +1,146 @@
+"""Turn load and facts into the shapes of charts. Pure.
+
+Paths lie in a box of 1000 by 100, which the page stretches; places are percentages of the width.
+"""
+
+import math
+import time
+from collections.abc import Callable, Iterator, Sequence
+from operator import attrgetter
+
+from msgspec import Struct
+
+from sampan.wire.recorder.records import LoadPoint, LoadReport, RecordedFact
+from sampan.wire.recorder.wording import format_bytes, format_percent
+
+# The sign of each kind of fact (recorder/facts.py), the most important first.
+SIGNS = {
+    "fault": "exited oom start-failed memory unhealthy update-failed swarm failed crash-loop",
+    "deploy": "created updated changed",
+    "end": "stopped finished removed trial",
+    "well": "healthy over succeeded",
+}
+_SIGN_OF = {kind: sign for sign, kinds in SIGNS.items() for kind in kinds.split()}
+_RANKS = {sign: rank for rank, sign in enumerate(SIGNS)}
+_MARK_WIDTH = 2.0  # percent; facts that lie closer share a mark
+_TICKS = ((7200, 600, "%H:%M"), (2 * 86400, 3 * 3600, "%H:%M"), (math.inf, 4 * 86400, "%-d %b"))
+
+
+class ChartCurve(Struct, frozen=True):
+    line: str
+    area: str
+
+
+class LoadChart(Struct, frozen=True):
+    """`curves` are named by their class in the style sheet, and `scale` runs from the top down."""
+
+    title: str
+    latest: str
+    figures: str
+    scale: list[str]
+    curves: dict[str, ChartCurve]
+
+
+class ChartMark(Struct, frozen=True):
+    """The most important fact at a place, and the number of the others there."""
+
+    place: float
+    fact: RecordedFact
+    others: int
+
+
+def get_sign(fact: RecordedFact) -> str:
+    return _SIGN_OF.get(fact.Kind, "plain")
+
+
+def list_slots(report: LoadReport) -> range:
+    return range(report.Since, report.Until + 1, report.Step)
+
+
+def locate(report: LoadReport, moment_s: float) -> float:
+    return round(100 * (moment_s - report.Since) / (len(list_slots(report)) * report.Step), 2)
+
+
+def draw(report: LoadReport, points: Sequence[LoadPoint], name: str, top: float) -> ChartCurve:
+    """Draw the points' member `name`, with gaps where nothing ran."""
+    width, read = 1000 / len(list_slots(report)), attrgetter(name)
+    gap_s = max(report.Step, 120)  # the recorder's minutes drift, and now and then skip a slot
+    runs: list[list[tuple[float, float]]] = []
+    last_s = -math.inf
+    for point in points:
+        if point.Time - last_s > gap_s:
+            runs.append([])
+        last_s = point.Time
+        runs[-1].append(((last_s - report.Since) / report.Step * width, 100 * read(point) / top))
+    line = area = ""
+    for run in runs:
+        middles = "".join(f" {x + width / 2:.0f},{100 - y:.1f}" for x, y in run)
+        path = f"M{run[0][0]:.0f},{100 - run[0][1]:.1f}{middles}H{run[-1][0] + width:.0f}"
+        line, area = line + path, f"{area}{path}V100H{run[0][0]:.0f}Z"
+    return ChartCurve(line, area)
+
+
+def draw_small(report: LoadReport, points: Sequence[LoadPoint], name: str) -> ChartCurve:
+    """Draw "Cpu" or "Memory" without a scale; small loads stay small."""
+    highest = max(map(attrgetter(name), points), default=0)
+    return draw(report, points, name, max(highest * 1.15, 10 if name == "Cpu" else 1))
+
+
+def draw_load(report: LoadReport, points: Sequence[LoadPoint]) -> list[LoadChart]:
+    """Return the charts of processor, memory and network. `points` isn't empty."""
+
+    def make(title: str, show: Callable[[float], str], least: float, **members: str) -> LoadChart:
+        values = {key: list(map(attrgetter(name), points)) for key, name in members.items()}
+        highest = max(least, *map(max, values.values()))
+        top = _round_up(highest, is_decimal=show is format_percent)
+        mean = sum(values["mean"]) / len(points)
+        figures = f"mean {show(mean)}, peak {show(max(values.get('peak', values['mean'])))}"
+        if limit := values.get("limit", [0])[-1]:
+            figures += f", limit {show(limit)}"
+        latest = show(values["mean"][-1])
+        if "sent" in values:
+            latest, figures = f"↓ {latest}", f"↑ {show(values['sent'][-1])}"
+        limited = [one for one in points if one.MemoryLimit]
+        curves = {
+            key: draw(report, limited if key == "limit" else points, name, top)
+            for key, name in members.items()
+        }
+        return LoadChart(title, latest, figures, [show(top), show(top / 2), "0"], curves)
+
+    return [
+        make("Processor", format_percent, 10, peak="CpuPeak", mean="Cpu"),
+        make("Memory", format_bytes, 1 << 20, peak="MemoryPeak", mean="Memory", limit="MemoryLimit"),
+        make("Network", lambda x: f"{format_bytes(x)}/s", 8192, mean="Received", sent="Sent"),
+    ]
+
+
+def _round_up(value: float, *, is_decimal: bool) -> float:
+    """Return the next number that reads well, as does its half."""
+    base, factors = (10, (1, 2, 4, 6, 8, 10)) if is_decimal else (2, (1, 1.5, 2))
+    unit: float = base ** math.floor(math.log(value, base))
+    return next((unit * factor for factor in factors if unit * factor >= value), value)
+
+
+def list_ticks(report: LoadReport) -> Iterator[tuple[float, str]]:
+    """Yield the places and labels of round moments, in the reader's time zone."""
+    step_s, form = next(row[1:] for row in _TICKS if report.Until - report.Since < row[0])
+    first_s = report.Since - (report.Since + time.localtime(report.Until).tm_gmtoff) % step_s
+    for moment_s in range(first_s, report.Until, step_s):
+        if 2 < (place := locate(report, moment_s)) < 98:
+            noon_s = 43200 * (step_s > 86400)  # the date holds across a change to summer time
+            yield place, time.strftime(form, time.localtime(moment_s + noon_s))
+
+
+def list_marks(report: LoadReport, facts: Sequence[RecordedFact]) -> list[ChartMark]:
+    """Return the marks for deploys, exits and changes of health, the most important first."""
+    marks: list[ChartMark] = []
+    shown = [one for one in facts if one.Kind in _SIGN_OF and 0 <= locate(report, one.Time) <= 100]
+    for fact in sorted(shown, key=lambda one: (_RANKS[get_sign(one)], -one.Time)):
+        place = locate(report, fact.Time)
+        for at, mark in enumerate(marks):
+            if abs(mark.place - place) < _MARK_WIDTH:
+                marks[at] = ChartMark(mark.place, mark.fact, mark.others + 1)
+                break
+        else:
+            marks.append(ChartMark(place, fact, 0))
+    return marks

@@ -1,0 +1,70 @@
+"""The page of a service, or of any other subject: what happened?"""
+
+import asyncio
+import time
+from collections.abc import Mapping, Sequence
+from itertools import groupby
+
+from sampan.dashboard.engine import EngineReader, attempt
+from sampan.dashboard.logs import read_logs
+from sampan.dashboard.rows import make_row
+from sampan.errors import InvalidArgument
+from sampan.wire.recorder.records import LoadReport, RecordedFact, SubjectStory
+from sampan.wire.recorder.wording import LOOP_KINDS
+
+SPANS = {"hour": (3600, 60), "day": (86400, 144), "month": (30 * 86400, 180)}  # seconds, points
+_MOST_FACTS, _MOST_RUNS = 2000, 20
+
+
+async def show_service(engine: EngineReader, query: Mapping[str, str]) -> dict[str, object]:
+    name, span, now_s = query.get("name", ""), query.get("span", ""), int(time.time())
+    if not name or (span and span not in SPANS):
+        raise InvalidArgument("the address needs a name, and a span of hour, day or month")
+    until_s = _read_number(query, "until")
+    until_s = until_s if SPANS["month"][0] < until_s < now_s else 0
+    story, subjects = await asyncio.gather(
+        engine.read("/sampan/history", SubjectStory, name=name, until=until_s, limit=_MOST_FACTS),
+        engine.read_subjects(),
+    )
+    subject = next((one for one in subjects if one.Name == story.Subject), None)
+    span = span or ("hour" if subject and subject.First > now_s - 3600 else "day")
+    span_s, points = SPANS[span]
+    times = {"since": until_s - span_s, "until": until_s} if until_s else {"since": f"{span_s}s"}
+    runs = [one for one in reversed(story.Facts) if one.Log]
+    number = _read_number(query, "run")
+    chosen = [one for one in runs if one.Log == number]
+    if number and not chosen:
+        raise InvalidArgument(f"the log of that run of {story.Subject} is no longer kept")
+    members, words = subject.Containers if subject else [], query.get("q", "").strip()
+    read = chosen or runs[: _MOST_RUNS if words else int(not members)]
+    load, logs = await asyncio.gather(
+        attempt(engine.read("/sampan/load", LoadReport, keep_s=0, name=name, points=points, **times)),
+        read_logs(engine, [] if chosen else members, read, words),
+    )
+    return {
+        "story": story,
+        "row": make_row(subject) if subject and members else None,
+        "span": span,
+        "spans": SPANS,
+        "until": until_s,
+        "load": load,
+        "timeline": _fold_loops(story.Facts),
+        "runs": runs[:_MOST_RUNS] + [one for one in runs[_MOST_RUNS:] if one in chosen],
+        "logs": logs,
+    }
+
+
+def _read_number(query: Mapping[str, str], name: str) -> int:
+    text = query.get(name, "0")
+    if not text.isdecimal() or len(text) > 18:
+        raise InvalidArgument(f"{name} in the address must be a number")
+    return int(text)
+
+
+def _fold_loops(facts: Sequence[RecordedFact]) -> list[RecordedFact | int]:
+    """Return the facts, the newest first; the middle of a crash loop is only counted."""
+    rows: list[RecordedFact | int] = []
+    for is_loop, group in groupby(reversed(facts), lambda one: one.Kind in LOOP_KINDS):
+        found = list(group)
+        rows += [*found[:2], len(found) - 4, *found[-2:]] if is_loop and found[5:] else found
+    return rows

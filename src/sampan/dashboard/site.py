@@ -1,0 +1,130 @@
+"""The way of a request: the guard, a view, its template.
+
+    GET /?key=KEY   sets the cookie and leads to /PLACE/, so the key leaves the address bar
+    GET /PLACE/, /PLACE/service?name=, /PLACE/safety   need the cookie
+
+Key, cookie and place are drawn at the start. Browsers send a cookie to all ports of a host, and so
+to containers' sites; this one goes only to paths below the place, which these can't guess.
+"""
+
+import ipaddress
+import logging
+import secrets
+import time
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from datetime import datetime
+from functools import partial
+from urllib.parse import urlencode
+
+from aiohttp import web
+from aiohttp.typedefs import Handler
+
+from sampan.dashboard import charts
+from sampan.dashboard.disk import DiskMeter
+from sampan.dashboard.engine import EngineReader
+from sampan.dashboard.overview import show_overview
+from sampan.dashboard.safety import show_safety
+from sampan.dashboard.service import show_service
+from sampan.errors import Denied, InvalidArgument, NotFound, SampanError
+from sampan.lib.look.pages import SECURITY_HEADERS, make_environment, send_static
+from sampan.wire.recorder import wording
+from sampan.wire.recorder.commands import join_command
+
+log = logging.getLogger(__name__)
+
+View = Callable[[EngineReader, Mapping[str, str]], Awaitable[Mapping[str, object]]]
+
+COOKIE = "sampan_dashboard"
+_PACKAGE = "sampan.dashboard"
+_STATUSES = {InvalidArgument: 400, Denied: 403, NotFound: 404}
+_POLICY = "Content-Security-Policy"
+_HEADERS = {
+    **SECURITY_HEADERS,
+    _POLICY: f"{SECURITY_HEADERS[_POLICY]}; connect-src 'self'",
+    "Referrer-Policy": "no-referrer",
+    "Cache-Control": "no-store",
+}
+
+
+class DashboardSite:
+    """`engine_options` go into each command of ours that a page offers."""
+
+    def __init__(self, engine: EngineReader, host: str, engine_options: Sequence[str]) -> None:
+        self.key, self._cookie = secrets.token_urlsafe(24), secrets.token_urlsafe(24)
+        self.disk = DiskMeter(engine)
+        self._engine, self._place = engine, f"/{secrets.token_hex(6)}/"
+        self._hosts = {"localhost", host.lower()}
+        self._templates = make_environment(_PACKAGE)
+        program = join_command(["sampan", *engine_options])
+        self._templates.globals |= {"charts": charts, "wording": wording, "program": program}
+        self._templates.tests["failure"] = lambda part: isinstance(part, SampanError)
+        self._templates.filters |= {
+            "size": wording.format_bytes,
+            "shell": join_command,
+            "clock": lambda moment_s, form: time.strftime(form, time.localtime(moment_s)),
+            "seconds": lambda text: datetime.fromisoformat(text).timestamp(),
+        }
+        for name in self._templates.list_templates():  # or a first request would compile them
+            self._templates.get_template(name)
+
+    def make_app(self) -> web.Application:
+        app = web.Application(middlewares=[self._guard])
+        views: list[tuple[str, str, View]] = [
+            ("", "overview.html", partial(show_overview, self.disk)),
+            ("service", "service.html", show_service),
+            ("safety", "safety.html", show_safety),
+        ]
+        app.router.add_get("/static/{name}", partial(send_static, _PACKAGE))
+        for path, template, view in views:
+            app.router.add_get(self._place + path, partial(self._show, template, view))
+        return app
+
+    @web.middleware
+    async def _guard(self, request: web.Request, handler: Handler) -> web.StreamResponse:
+        origin = f"http://{request.host}"
+        if not self._is_our_host(request) or request.headers.get("Origin", origin) != origin:
+            return web.Response(status=403, text="The request's Host or Origin isn't ours.\n")
+        if request.path == "/" and _is_equal(request.query.get("key", ""), self.key):
+            response = web.Response(status=303, headers={**_HEADERS, "Location": self._place})
+            response.set_cookie(
+                COOKIE, self._cookie, path=self._place, httponly=True, samesite="Lax"
+            )
+            return response
+        is_admitted = _is_equal(request.cookies.get(COOKIE, ""), self._cookie)
+        if is_admitted or request.path.startswith("/static/"):
+            return await handler(request)
+        error = Denied("this page needs a key", hint="open the address that the command printed")
+        return self._render("error.html", {}, {"error": error, "is_locked": True}, 403)
+
+    def _is_our_host(self, request: web.Request) -> bool:
+        """Refuse other names, which a foreign site could have pointed at this address."""
+        try:
+            host = request.url.host or ""
+            return host in self._hosts or bool(ipaddress.ip_address(host))
+        except ValueError:
+            return False
+
+    async def _show(self, template: str, view: View, request: web.Request) -> web.Response:
+        query = {name: text for name, text in request.query.items() if text}
+        try:
+            return self._render(template, query, await view(self._engine, query), 200)
+        except SampanError as error:
+            failure, status = error, _STATUSES.get(type(error), 503)
+        except Exception:
+            log.exception("%s failed", template)
+            failure, status = SampanError("this page failed; the command has printed why"), 500
+        return self._render("error.html", query, {"error": failure}, status)
+
+    def _render(
+        self, template: str, query: Mapping[str, str], values: Mapping[str, object], status: int
+    ) -> web.Response:
+        def link(**changes: object) -> str:
+            return "?" + urlencode([pair for pair in {**query, **changes}.items() if pair[1]])
+
+        given = {"query": query, "link": link, "now": time.time(), "code": status, **values}
+        text = self._templates.get_template(template).render(given)
+        return web.Response(status=status, text=text, content_type="text/html", headers=_HEADERS)
+
+
+def _is_equal(given: str, secret: str) -> bool:
+    return given.isascii() and secrets.compare_digest(given, secret)

@@ -1,0 +1,53 @@
+"""List the subjects with their containers: less than `ps` tells, and no labels."""
+
+from contextlib import suppress
+
+from sampan.engine.containers.record import Container
+from sampan.engine.containers.views.parts import format_status
+from sampan.engine.domains.targets import list_domains, list_shown_ports
+from sampan.errors import Unavailable
+from sampan.lib.go.gotime import NANOS, now_ns
+from sampan.lib.labels import TASK_LABEL
+from sampan.recorder.facts import JOB_LABEL, find_subject
+from sampan.recorder.narrator import read_version
+from sampan.recorder.recorder import Recorder
+from sampan.wire.recorder.subjects import SubjectContainer, SubjectView
+
+_WITH_FACTS = """SELECT name, first, last FROM subjects WHERE EXISTS
+    (SELECT 1 FROM records WHERE number = 0 AND subject = subjects.name)
+    ORDER BY last DESC LIMIT ?"""
+_MOST_GONE = 200
+
+
+async def list_subjects(recorder: Recorder) -> list[SubjectView]:
+    """Return the subjects that have containers, and the last ones that have only a history."""
+    await recorder.flush()
+    containers, found = recorder.registry.list(), dict[str, SubjectView]()
+    with suppress(Unavailable):  # `status` says so
+        query, most = recorder.journal.store.query, len(containers) + _MOST_GONE
+        for name, first_s, last_s in await recorder.workers.run(query, _WITH_FACTS, most):
+            found[name] = SubjectView(name, first_s, last_s, [])
+    updated = {one.succession.other for one in containers if one.succession}
+    for one in containers:
+        is_run = TASK_LABEL in one.own_labels or JOB_LABEL in one.own_labels
+        if not one.succession and (one.state.running or not is_run):
+            name = find_subject(one)
+            members = found.setdefault(name, SubjectView(name, 0, 0, [])).Containers
+            members.append(_describe(one, is_updated=one.id in updated))
+    return list(found.values())
+
+
+def _describe(container: Container, *, is_updated: bool) -> SubjectContainer:
+    state = container.state
+    return SubjectContainer(
+        Id=container.id,
+        Name=container.name,
+        State="updating" if is_updated else state.status,
+        Status=format_status(state, now_ns()),
+        Health=state.health.status if state.health and state.pid else "",
+        Started=state.started_ns / NANOS,
+        Image=container.image_name,
+        Version=read_version(container).version,
+        Domains=list(list_domains(container)),
+        Ports=[port.host_port for port in list_shown_ports(container)],
+    )

@@ -1,0 +1,19 @@
+"""Write commands that are safe to paste into sh, bash, zsh and fish, whatever their words hold."""
+
+from collections.abc import Iterable
+
+from sampan.lib.text.latepattern import compile_late
+
+_PLAIN = compile_late(r"[A-Za-z0-9_@+:,./-][A-Za-z0-9_@+:,./=-]*")
+_ESCAPED = compile_late(r"([\\'])")  # fish reads these two inside single quotes too
+
+
+def join_command(words: Iterable[str]) -> str:
+    """Return the words as one line; characters that can't be seen become question marks."""
+    return " ".join(word if _PLAIN.fullmatch(word) else _quote(word) for word in words)
+
+
+def _quote(word: str) -> str:
+    parts = _ESCAPED.split("".join(sign if sign.isprintable() else "?" for sign in word))
+    quoted = (f"\\{part}" if at % 2 else part and f"'{part}'" for at, part in enumerate(parts))
+    return "".join(quoted) or "''"

@@ -1,0 +1,27 @@
+"""The answer of GET /sampan/subjects: all that has containers, or a history. Docker lacks it."""
+
+from sampan.wire.codec import Wire
+
+
+class SubjectContainer(Wire, frozen=True, kw_only=True):
+    """`State` is that of `ps`, or "updating"; `Version` is the image's label."""
+
+    Id: str
+    Name: str
+    State: str
+    Status: str
+    Health: str
+    Started: float
+    Image: str
+    Version: str
+    Domains: list[str]
+    Ports: list[int]  # published
+
+
+class SubjectView(Wire, frozen=True):
+    """`First` and `Last` are the times of its records, or 0. Ended tasks and jobs are left out."""
+
+    Name: str
+    First: float
+    Last: float
+    Containers: list[SubjectContainer]
