@@ -41,6 +41,7 @@ cp | containers.cp:CP | container:|files container:|files - | \
     Copy files/folders between a container and the local filesystem
 create | containers.run:CREATE | image files | Create a new container
 daemon | daemon:DAEMON | - | Run the engine itself
+dashboard | recorder.dashboard:DASHBOARD | - | Show status, load, logs and backups in a browser
 diff | containers.tree:DIFF | container - | \
     Inspect changes to files or directories on a container's filesystem
 domains | system.domains:DOMAINS | - | List domains, their containers and certificates

@@ -63,17 +63,19 @@ class Client:
         body: bytes | Iterable[bytes] | None = None,
         expect: int = 0,
         meanwhile: Callable[[], object] | None = None,
+        via: SocketStream | None = None,
     ) -> Response:
         """Send a request and wait for the response's header. Raises EngineError from status 400 on.
 
         `meanwhile` is called while the engine works. Any status but `expect` raises UpgradeRefused.
+        `via` is an open connection to use.
         """
         noun, slash, rest = path[1:].partition("/")
         if slash and (not rest or rest.startswith("/")):
             raise EmptyName(noun)
         text = encode_query(query)
         target = f"{self._prefix}{path}?{text}" if text else self._prefix + path
-        stream = dial(self.endpoint)
+        stream = via or dial(self.endpoint)
         try:
             early = self._send(stream, method, target, {**self._headers, **(headers or {})}, body)
             if meanwhile is not None:

@@ -161,7 +161,8 @@ class UpdateWiring:
         ]
 
     async def _list_updates(self, call: EngineCall) -> web.Response:
-        return call.reply(await self._updater.list_statuses() if self._updater else [])
+        asks = call.text("ask") != "0"
+        return call.reply(await self._updater.list_statuses(asks=asks) if self._updater else [])
 
     async def _roll_back(self, call: EngineCall) -> web.Response:
         data = self.data_rollback if call.flag("with-data") else None

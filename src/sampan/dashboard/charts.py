@@ -109,7 +109,9 @@ def draw_load(report: LoadReport, points: Sequence[LoadPoint]) -> list[LoadChart
 
     return [
         make("Processor", format_percent, 10, peak="CpuPeak", mean="Cpu"),
-        make("Memory", format_bytes, 1 << 20, peak="MemoryPeak", mean="Memory", limit="MemoryLimit"),
+        make(
+            "Memory", format_bytes, 1 << 20, peak="MemoryPeak", mean="Memory", limit="MemoryLimit"
+        ),
         make("Network", lambda x: f"{format_bytes(x)}/s", 8192, mean="Received", sent="Sent"),
     ]
 

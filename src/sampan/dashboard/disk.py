@@ -49,4 +49,6 @@ class DiskMeter:
             self.failure = error.message
         finally:
             now_s = time.monotonic()
-            self._due_s = now_s + max(pause_s, (now_s - begun_s) * _PAUSE_FACTOR * (not self.failure))
+            self._due_s = now_s + max(
+                pause_s, (now_s - begun_s) * _PAUSE_FACTOR * (not self.failure)
+            )

@@ -107,7 +107,9 @@ def _split(response: Response) -> Iterator[tuple[str, str]]:
     stamp = ""
     for line in filter(None, read_lines()):
         text = line.decode(errors="replace")
-        stamp, text = (head[1], text[head.end() :]) if (head := _STAMP.match(text)) else (stamp, text)
+        stamp, text = (
+            (head[1], text[head.end() :]) if (head := _STAMP.match(text)) else (stamp, text)
+        )
         yield stamp, text
 
 
@@ -120,7 +122,11 @@ def _select(
     for stamp, text in deque((x for x in texts if not sought or sought.search(x[1])), _SHOWN_LINES):
         match = sought.search(text) if sought and text[_SHOWN_SIGNS:] else None
         first = max(0, match.start() - _SHOWN_SIGNS // 2) if match else 0
-        cut = "…" * bool(first) + text[first:][:_SHOWN_SIGNS] + "…" * bool(text[first:][_SHOWN_SIGNS:])
+        cut = (
+            "…" * bool(first)
+            + text[first:][:_SHOWN_SIGNS]
+            + "…" * bool(text[first:][_SHOWN_SIGNS:])
+        )
         time_s = datetime.fromisoformat(stamp).timestamp() if stamp else 0
         parts = sought.split(cut, 20) if sought else [cut]
         shown.append(ShownLine(time_s, container, tuple(parts), bool(_ERROR.search(cut))))

@@ -46,7 +46,9 @@ async def show_overview(
     last_page = max(1, -(-len(chosen) // _PAGE_ROWS))
     asked = query.get("page", "")[:6]
     page = min(max(1, int(asked)), last_page) if asked.isdecimal() else 1
-    series = {} if isinstance(history, SampanError) else {x.Subject: x.Points for x in history.Series}
+    series = (
+        {} if isinstance(history, SampanError) else {x.Subject: x.Points for x in history.Series}
+    )
     words = query.get("q", "").casefold()
     gone = [one for one in subjects if not one.Containers and " " not in one.Name]
     return {

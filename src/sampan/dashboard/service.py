@@ -38,7 +38,9 @@ async def show_service(engine: EngineReader, query: Mapping[str, str]) -> dict[s
     members, words = subject.Containers if subject else [], query.get("q", "").strip()
     read = chosen or runs[: _MOST_RUNS if words else int(not members)]
     load, logs = await asyncio.gather(
-        attempt(engine.read("/sampan/load", LoadReport, keep_s=0, name=name, points=points, **times)),
+        attempt(
+            engine.read("/sampan/load", LoadReport, keep_s=0, name=name, points=points, **times)
+        ),
         read_logs(engine, [] if chosen else members, read, words),
     )
     return {

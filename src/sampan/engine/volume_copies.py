@@ -99,6 +99,20 @@ class VolumeCopier(ContainerVerb, kw_only=True):
             if automatic or not one.is_automatic
         ]
 
+    async def list_all_snapshots(self) -> dict[str, list[VolumeSnapshotView]]:
+        """Return the snapshots of each volume that has some, without walking them for sizes."""
+
+        def read(volume: LocalVolume) -> list[VolumeSnapshotView]:
+            return [
+                VolumeSnapshotView(Name=one.name, CreatedAt=gotime.format_ns(one.taken_ns))
+                for one in VolumeSnapshots(volume).list_all()
+            ]
+
+        volumes = self.volumes.store.list
+        return await self.workers.run(
+            lambda: {x.name: some for x in volumes() if (some := read(x))}
+        )
+
     async def snapshot(self, name: str, asked: str, progress: CopyState, *, pause: bool) -> str:
         """Take a snapshot, and return its name."""
         async with self._using(name) as volume, self._drafting() as draft:

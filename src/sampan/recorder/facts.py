@@ -1,6 +1,5 @@
 """The kinds of facts, their subjects, and how a series of faults becomes one problem. Pure."""
 
-import shlex
 from collections import defaultdict
 from collections.abc import Iterable, Sequence
 
@@ -10,6 +9,7 @@ from msgspec.structs import replace
 from sampan.engine.containers.record import Container
 from sampan.lib.labels import BACKUP_TRIAL, COMPOSE
 from sampan.lib.text.latepattern import compile_late
+from sampan.wire.recorder.commands import join_command
 from sampan.wire.recorder.records import RecordedFact
 from sampan.wire.recorder.wording import format_span, tell
 
@@ -92,7 +92,8 @@ def find_subject(container: Container) -> str:
 
 def make_command(verb: str, *names: str) -> str:
     """Return a command of ours to copy, in which each name stays one word."""
-    return f"sampan {verb} {shlex.join(names)}"
+    end = ["--"] if names[-1].startswith("-") else []
+    return join_command(["sampan", *verb.split(), *names[:-1], *end, names[-1]])
 
 
 def clean(text: str, length: int = 300) -> str:

@@ -1,6 +1,6 @@
 """The recorder's routes. wire/recorder/records.py has their answers.
 
-    GET /sampan/status
+    GET /sampan/status;  GET /sampan/subjects
     GET /sampan/history?name=&since=&until=&limit=    a story with its last `limit` facts
     GET /sampan/history/log?name=&number=             the kept lines of a run; by default the last
     GET /sampan/load?name=&since=&until=&points=      `name` repeats; without it, all subjects
@@ -44,6 +44,7 @@ class RecorderRouter(Collaborator, kw_only=True):
 
         return [
             answer("GET /sampan/status", self._tell_status),
+            EngineRoute("GET", "/sampan/subjects", self._send_subjects),
             answer("GET /sampan/history", self._tell_story),
             answer("GET /sampan/history/log", self._read_log),
             EngineRoute("GET", "/sampan/load", self._send_load),
@@ -67,6 +68,11 @@ class RecorderRouter(Collaborator, kw_only=True):
 
         await self.recorder.flush()
         return await report_status(self.recorder, self.backups)
+
+    async def _send_subjects(self, call: EngineCall) -> web.Response:
+        from sampan.recorder.subjects import list_subjects
+
+        return call.reply_plain(await list_subjects(self.recorder))
 
     async def _tell_story(self, call: EngineCall) -> object:
         subject = await self._find_subject(call.text("name"))

@@ -125,6 +125,16 @@ class ReleaseChecker(Collaborator, kw_only=True):
         )
         return release, why_not if release else advice or why_not
 
+    async def recall(self, watched: Watched) -> tuple[Sighting | None, str]:
+        """Return the next release and why it has to wait, by the earlier checks."""
+        container, history = watched.container, self.get_history(watched)
+        if not history.sightings:
+            return None, "not checked yet"
+        running = await self.workers.run(self._list_digests, watched, container.image_id)
+        newer = rules.list_newer(history.sightings, running, container.created_ns)
+        cooldown_ns = watched.rule.cooldown_ns
+        return rules.choose_release(newer, history.failures, cooldown_ns, gotime.now_ns())
+
     async def _ask_registry(
         self, watched: Watched, foreign: Collection[Digest]
     ) -> tuple[Sighting, Collection[str], str]:

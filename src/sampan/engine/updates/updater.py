@@ -101,10 +101,12 @@ class ImageUpdater(ContainerVerb, kw_only=True):
 
         self.background.spawn(look(), what=f"look for a rollback of {container.name}")
 
-    async def list_statuses(self) -> list[UpdateRow]:
-        """Ask the registries, and say for each labelled container what would happen."""
+    async def list_statuses(self, *, asks: bool = True) -> list[UpdateRow]:
+        """Say for each labelled container what would happen: by the registries' answers now, or
+        without `asks` by their last ones, which changes nothing.
+        """
         await self._loaded.wait()
-        answers: RoundAnswers = {}
+        answers: RoundAnswers | None = {} if asks else None
 
         async def describe(group: list[Container]) -> list[UpdateRow]:
             return [await self._describe(one, answers) for one in group]
@@ -115,12 +117,17 @@ class ImageUpdater(ContainerVerb, kw_only=True):
         groups = await asyncio.gather(*map(describe, by_image.values()))
         return sorted((row for group in groups for row in group), key=lambda row: row.name)
 
-    async def _describe(self, container: Container, answers: RoundAnswers) -> UpdateRow:
+    async def _describe(self, container: Container, answers: RoundAnswers | None) -> UpdateRow:
         release, status = None, "updating"
         try:
             if container.name not in self._updating:
                 watched = self._watch(container)
-                release, status = await self.checker.check(watched, answers)
+                if answers is None:
+                    release, status = await self.checker.recall(watched)
+                    if not release and watched.subject in self._faults:
+                        status = f"error: {self._problems.get(container.id, 'the check failed')}"
+                else:
+                    release, status = await self.checker.check(watched, answers)
                 status = status or self._explain_wait(watched) or self._explain_due(watched)
         except SampanError as error:
             status = f"error: {error.message}"

@@ -64,7 +64,7 @@ def make_volume_routes(volumes: Volumes, sending: VolumeSending) -> list[EngineR
 def make_copy_routes(copier: VolumeCopier) -> list[EngineRoute]:
     """Return the routes of snapshots, clones and archives, which Docker lacks.
 
-    All are POST: for other methods, the rest of a path below /volumes is a volume's name.
+    Those below /volumes are POST: for other methods, the rest of that path is a volume's name.
     """
 
     async def snapshot(call: EngineCall) -> web.StreamResponse:
@@ -93,6 +93,7 @@ def make_copy_routes(copier: VolumeCopier) -> list[EngineRoute]:
 
     one, volumes = "/volumes/{name}", copier.volumes
     return [
+        answer("GET /sampan/snapshots", lambda _: copier.list_all_snapshots()),
         answer(f"POST {one}/snapshots/list", list_snapshots),
         EngineRoute("POST", f"{one}/snapshots/create", snapshot),
         answer(f"POST {one}/snapshots/remove", remove_snapshot, 204),

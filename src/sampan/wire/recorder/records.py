@@ -60,7 +60,7 @@ class SubjectStory(Wire, frozen=True, kw_only=True):
     Now: str = ""
     Facts: list[RecordedFact] = []
     Lines: list[str] = []
-    Advice: list[Advice] = []
+    Advice: "list[Advice]" = []  # in quotes, or the type would be this default
 
 
 class RunLine(Wire, frozen=True):

@@ -2,6 +2,7 @@
 
 import time
 
+LOOP_KINDS = ("exited", "oom", "start-failed", "restarted", "unhealthy", "stopped")  # in a loop
 _DAY_S = 86400
 
 
@@ -33,6 +34,24 @@ def format_bytes(size: float) -> str:
     while size >= 999.5 and len(units) > 1:
         size, units = size / 1024, units[1:]
     return f"{size:.{size < 99.95:d}f}".removesuffix(".0") + f" {units[0]}"
+
+
+def format_percent(value: float) -> str:
+    return f"{value:.{value < 10:d}f} %"
+
+
+def count_problems(count: int) -> str:
+    return f"{count} problem{'s' * (count > 1)}" if count else "All is well."
+
+
+def tell_age(since_s: float, moment_s: float) -> str:
+    """Return the addition to a problem's sentence, if its first fault was well before its last."""
+    return f" (open {format_moment(since_s, 'since')})" * (moment_s > since_s + 60)
+
+
+def tell_end(what: str, moment_s: float) -> str:
+    """Return the addition to the sentence of a problem that is over."""
+    return f"; it {what} {format_moment(moment_s)}"
 
 
 def tell(what: str, moment_s: float, detail: str, context: str = "") -> str:

@@ -10,7 +10,7 @@ from sampan.cli.flags import Flags
 from sampan.cli.hints import Any
 from sampan.cli.terminal import get_size
 from sampan.lib.go.gotime import format_ns, parse_moment_ns, parse_ns
-from sampan.wire.recorder.wording import format_bytes, format_moment, format_span
+from sampan.wire.recorder.wording import format_bytes, format_moment, format_percent, format_span
 
 _BARS = "▁▂▃▄▅▆▇█"
 _BESIDE_CHART = 52  # columns
@@ -33,7 +33,7 @@ def _chart_series(report: dict[str, Any], series: dict[str, Any]) -> str:
     traffic = [one + other for one, other in zip(received, sent, strict=True)]
     limit = f", limit {format_bytes(limits[-1])}" if limits[-1] else ""
     rows: list[Any] = [  # small values stay small: each chart has a least top
-        ("CPU", cpu, cpu_peak, 10, lambda value: f"{value:.{value < 10:d}f} %", ""),
+        ("CPU", cpu, cpu_peak, 10, format_percent, ""),
         (
             "Memory",
             memory,

@@ -14,11 +14,11 @@ from sampan.cli.hints import Any
 from sampan.cli.output import render_document
 from sampan.cli.terminal import get_size
 from sampan.errors import SampanError
+from sampan.wire.recorder import wording
 from sampan.wire.recorder.wording import format_bytes, format_moment, format_span, tell
 
 _RED, _GREEN, _YELLOW, _CYAN, _BOLD, _DIM = "31", "32", "33", "36", "1", "2"
 _SHOWN_RECENT, _SHOWN_FACTS = 8, 12
-_LOOP = ("exited", "oom", "start-failed", "restarted", "unhealthy", "stopped")
 _NO_RECORDER = "this engine has no recorder: it is Docker, or an older Sampan"
 _FORMAT = Flag("--format string", "Format output: json, or a Go template")
 
@@ -61,10 +61,9 @@ def _point(mark: str, text: str, command: str) -> str:
 
 
 def _list_problems(problems: list[dict[str, Any]]) -> str:
-    title = f"{len(problems)} problem{'s' * (len(problems) > 1)}"
-    text = f"{paint(title, _RED) if problems else paint('All is well.', _GREEN)}\n"
+    text = f"{paint(wording.count_problems(len(problems)), _RED if problems else _GREEN)}\n"
     for one in problems:
-        age = f" (open {format_moment(one['Since'], 'since')})" * (one["Time"] > one["Since"] + 60)
+        age = wording.tell_age(one["Since"], one["Time"])
         text += _point(paint("✗", _RED), _tell(one) + age, one["Command"])
     return text
 
@@ -72,7 +71,7 @@ def _list_problems(problems: list[dict[str, Any]]) -> str:
 def _list_recent(recent: list[dict[str, Any]]) -> str:
     text = f"  … {len(recent) - _SHOWN_RECENT} earlier ones\n" * (len(recent) > _SHOWN_RECENT)
     for one in recent[-_SHOWN_RECENT:]:
-        problem, end = one["Problem"], f"; it {one['What']} {format_moment(one['Time'])}"
+        problem, end = one["Problem"], wording.tell_end(one["What"], one["Time"])
         mark, sentence = ("✓", _tell(problem) + end) if problem else ("↑", _tell(one))
         text += _point(paint(mark, _GREEN), sentence, "")
     return text and f"In the last 24 hours\n{text}"
@@ -99,7 +98,7 @@ def _list_facts(subject: str, facts: list[dict[str, Any]]) -> list[str]:
     """Return the lines of the timeline, without the middle of a crash loop."""
     has_replicas = len({one["Container"] for one in facts} - {""}) > 1 and " " not in subject
     lines = []
-    for is_loop, group in groupby(facts, lambda one: one["Kind"] in _LOOP):
+    for is_loop, group in groupby(facts, lambda one: one["Kind"] in wording.LOOP_KINDS):
         found = []
         for one in group:
             stamp = time.strftime("%e %b %H:%M:%S", time.localtime(one["Time"]))

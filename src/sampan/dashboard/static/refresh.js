@@ -1,0 +1,39 @@
+"use strict";
+// Fetch the page again and again, but only while it is seen, and not under the reader's hands.
+const PAUSE_MS = 15000;
+let isFetching = false;
+
+function isInUse() {
+  const { activeElement } = document;
+  return !getSelection().isCollapsed || (activeElement.matches("input") && activeElement.value !== activeElement.defaultValue);
+}
+
+function replacePage(page) {
+  const stops = () => [...document.querySelectorAll("a, button, input, summary")];
+  const focused = stops().indexOf(document.activeElement);
+  for (const { id } of document.querySelectorAll("details[open]")) page.getElementById(id)?.setAttribute("open", "");
+  for (const part of ["main", "footer"]) document.querySelector(part).replaceWith(page.querySelector(part));
+  addCopyButtons(document.querySelector("main"));
+  stops()[focused]?.focus({ preventScroll: true });
+  document.title = page.title;
+}
+
+async function refresh() {
+  if (document.hidden || isFetching || isInUse()) return;
+  isFetching = true;
+  try {
+    const answer = await fetch(location.href, { signal: AbortSignal.timeout(4 * PAUSE_MS) });
+    const page = new DOMParser().parseFromString(await answer.text(), "text/html");
+    if (page.querySelector("script[src*=refresh]")) replacePage(page);
+    else location.reload();
+  } catch {
+    // An old "All is well" must not stay.
+    const note = Object.assign(document.createElement("p"), { className: "note warn narrow", role: "alert" });
+    note.textContent = document.title = "The dashboard doesn't answer. Is its command still running?";
+    document.querySelector("main").replaceChildren(note);
+  }
+  isFetching = false;
+}
+
+setInterval(refresh, PAUSE_MS);
+document.addEventListener("visibilitychange", refresh);
