@@ -118,7 +118,9 @@ class Harbour(Server):
         for subject, (_, cpu, megabytes, traffic, more) in SERVICES.items():
             limit = int(more.partition("m,")[0].removeprefix("mem_limit: ")) if "m," in more else 0
             for step_s, kept_s in STEPS_S.items():
-                for slot in range(int(now_s - min(kept_s, 28 * DAY_S)) // step_s, int(now_s) // step_s + 1):
+                for slot in range(
+                    int(now_s - min(kept_s, 28 * DAY_S)) // step_s, int(now_s) // step_s + 1
+                ):
                     hour = (slot * step_s - self.midnight_s) / 3600
                     busy = 0.55 - 0.4 * math.cos((hour - 3) * math.pi / 12)
                     busy += 0.08 * math.sin(hour * 1.3 + cpu) + 0.1 * math.sin(hour / 27)

@@ -68,7 +68,7 @@ class Client:
         """Send a request and wait for the response's header. Raises EngineError from status 400 on.
 
         `meanwhile` is called while the engine works. Any status but `expect` raises UpgradeRefused.
-        `via` is an open connection to use.
+        `via` is a connection to use, which stays open after the body.
         """
         noun, slash, rest = path[1:].partition("/")
         if slash and (not rest or rest.startswith("/")):
@@ -80,7 +80,7 @@ class Client:
             early = self._send(stream, method, target, {**self._headers, **(headers or {})}, body)
             if meanwhile is not None:
                 meanwhile()
-            response = early or Response(stream, method)
+            response = early or Response(stream, method, keeps_open=via is not None)
         except BaseException:
             stream.close()
             raise

@@ -1,8 +1,8 @@
 """One HTTP/1.1 request and its response on a stream of its own.
 
 Only what an engine's API needs: fixed and chunked bodies both ways, bodies that end with the
-connection, and the switch to a raw stream (101). A connection serves one request: on a unix
-socket a new one costs 50 us, and no reused connection can turn out to be stale.
+connection, and the switch to a raw stream (101). A connection serves one request, as a rule: on a
+unix socket a new one costs 50 us, and no reused connection can turn out to be stale.
 """
 
 from __future__ import annotations
@@ -101,8 +101,8 @@ def send(
 class Response:
     """Status, headers (names in lower case) and the body, which can be read once."""
 
-    def __init__(self, stream: SocketStream, method: str) -> None:
-        self._stream = stream
+    def __init__(self, stream: SocketStream, method: str, *, keeps_open: bool = False) -> None:
+        self._stream, self._keeps_open = stream, keeps_open
         self._buffer = b""
         lines = self._read_until(b"\r\n\r\n", "EOF").decode("latin-1").split("\r\n")
         parts = lines[0].split(" ", 2)
@@ -144,7 +144,8 @@ class Response:
             else:
                 yield from self._read_until_closed()
         finally:
-            self.close()
+            if not self._keeps_open:
+                self.close()
 
     def _read_chunked(self) -> Iterator[bytes]:
         while size := int(self._read_until().partition(b";")[0], 16):

@@ -13,6 +13,8 @@ from msgspec import Struct
 from sampan.wire.recorder.records import LoadPoint, LoadReport, RecordedFact
 from sampan.wire.recorder.wording import format_bytes, format_percent
 
+Curve = tuple[str, str]  # the paths of a line and of the area below it
+
 # The sign of each kind of fact (recorder/facts.py), the most important first.
 SIGNS = {
     "fault": "exited oom start-failed memory unhealthy update-failed swarm failed crash-loop",
@@ -21,14 +23,8 @@ SIGNS = {
     "well": "healthy over succeeded",
 }
 _SIGN_OF = {kind: sign for sign, kinds in SIGNS.items() for kind in kinds.split()}
-_RANKS = {sign: rank for rank, sign in enumerate(SIGNS)}
 _MARK_WIDTH = 2.0  # percent; facts that lie closer share a mark
 _TICKS = ((7200, 600, "%H:%M"), (2 * 86400, 3 * 3600, "%H:%M"), (math.inf, 4 * 86400, "%-d %b"))
-
-
-class ChartCurve(Struct, frozen=True):
-    line: str
-    area: str
 
 
 class LoadChart(Struct, frozen=True):
@@ -38,15 +34,7 @@ class LoadChart(Struct, frozen=True):
     latest: str
     figures: str
     scale: list[str]
-    curves: dict[str, ChartCurve]
-
-
-class ChartMark(Struct, frozen=True):
-    """The most important fact at a place, and the number of the others there."""
-
-    place: float
-    fact: RecordedFact
-    others: int
+    curves: dict[str, Curve]
 
 
 def get_sign(fact: RecordedFact) -> str:
@@ -61,7 +49,7 @@ def locate(report: LoadReport, moment_s: float) -> float:
     return round(100 * (moment_s - report.Since) / (len(list_slots(report)) * report.Step), 2)
 
 
-def draw(report: LoadReport, points: Sequence[LoadPoint], name: str, top: float) -> ChartCurve:
+def draw(report: LoadReport, points: Sequence[LoadPoint], name: str, top: float) -> Curve:
     """Draw the points' member `name`, with gaps where nothing ran."""
     width, read = 1000 / len(list_slots(report)), attrgetter(name)
     gap_s = max(report.Step, 120)  # the recorder's minutes drift, and now and then skip a slot
@@ -77,13 +65,15 @@ def draw(report: LoadReport, points: Sequence[LoadPoint], name: str, top: float)
         middles = "".join(f" {x + width / 2:.0f},{100 - y:.1f}" for x, y in run)
         path = f"M{run[0][0]:.0f},{100 - run[0][1]:.1f}{middles}H{run[-1][0] + width:.0f}"
         line, area = line + path, f"{area}{path}V100H{run[0][0]:.0f}Z"
-    return ChartCurve(line, area)
+    return line, area
 
 
-def draw_small(report: LoadReport, points: Sequence[LoadPoint], name: str) -> ChartCurve:
+def draw_small(report: LoadReport, points: Sequence[LoadPoint], name: str) -> Curve:
     """Draw "Cpu" or "Memory" without a scale; small loads stay small."""
     highest = max(map(attrgetter(name), points), default=0)
-    return draw(report, points, name, max(highest * 1.15, 10 if name == "Cpu" else 1))
+    return draw(
+        report, points, name, max(highest * 1.1, 10) if name == "Cpu" else highest * 1.6 or 1
+    )
 
 
 def draw_load(report: LoadReport, points: Sequence[LoadPoint]) -> list[LoadChart]:
@@ -133,16 +123,12 @@ def list_ticks(report: LoadReport) -> Iterator[tuple[float, str]]:
             yield place, time.strftime(form, time.localtime(moment_s + noon_s))
 
 
-def list_marks(report: LoadReport, facts: Sequence[RecordedFact]) -> list[ChartMark]:
-    """Return the marks for deploys, exits and changes of health, the most important first."""
-    marks: list[ChartMark] = []
+def group_marks(report: LoadReport, facts: list[RecordedFact]) -> dict[float, list[RecordedFact]]:
+    """Return the deploys, exits and changes of health by place, the most important first."""
+    marks: dict[float, list[RecordedFact]] = {}
     shown = [one for one in facts if one.Kind in _SIGN_OF and 0 <= locate(report, one.Time) <= 100]
-    for fact in sorted(shown, key=lambda one: (_RANKS[get_sign(one)], -one.Time)):
+    for fact in sorted(shown, key=lambda one: (list(SIGNS).index(get_sign(one)), -one.Time)):
         place = locate(report, fact.Time)
-        for at, mark in enumerate(marks):
-            if abs(mark.place - place) < _MARK_WIDTH:
-                marks[at] = ChartMark(mark.place, mark.fact, mark.others + 1)
-                break
-        else:
-            marks.append(ChartMark(place, fact, 0))
+        near = next((taken for taken in marks if abs(taken - place) < _MARK_WIDTH), place)
+        marks.setdefault(near, []).append(fact)
     return marks

@@ -8,7 +8,6 @@ import asyncio
 import time
 from collections.abc import Awaitable, Callable
 from concurrent.futures import Future
-from contextlib import suppress
 from threading import Thread
 from typing import TypeVar, cast
 
@@ -17,39 +16,18 @@ import msgspec
 from sampan.client.api import Client
 from sampan.client.errors import ConnectFailed, EngineError
 from sampan.client.exchange import Response, SocketStream
-from sampan.client.jobs import call_jobs
 from sampan.client.transport import dial
 from sampan.errors import Denied, InvalidArgument, NotFound, SampanError, Unavailable, Unsupported
-from sampan.rpc.jobs import JobFilter, JobInfo, JobList
-from sampan.wire.recorder.subjects import SubjectView
 
 T = TypeVar("T")
 
-LIMIT_S = 15.0
-_MOST_IDLE = 8
 _KINDS = {400: InvalidArgument, 403: Denied, 404: NotFound, 501: Unsupported}
 _OLD = "this engine has no dashboard: it is Docker, or an older Sampan"
 
 
-class _KeptStream(SocketStream):
-    """A stream that stays open after a response."""
-
-    def __init__(self, inner: SocketStream) -> None:
-        self.inner = inner
-
-    def recv(self, size: int, /) -> bytes:
-        return self.inner.recv(size)
-
-    def sendall(self, data: bytes, /) -> None:
-        self.inner.sendall(data)
-
-    def close(self) -> None:
-        return
-
-
 class EngineReader:
-    def __init__(self, client: Client) -> None:
-        self._client = client
+    def __init__(self, client: Client, limit_s: float = 15.0) -> None:
+        self.client, self._limit_s = client, limit_s
         self._idle: list[SocketStream] = []
         self._answers: dict[object, tuple[float, object]] = {}  # with the end of their use
 
@@ -59,83 +37,55 @@ class EngineReader:
         self._answers = {key: kept for key, kept in self._answers.items() if kept[0] > now_s}
         if key in self._answers:
             return cast("T", self._answers[key][1])
-        found = await self.fetch(path, lambda x: msgspec.json.decode(x.read(), type=kind), query)
+        found = await self.fetch(path, lambda x: msgspec.json.decode(x.read(), type=kind), **query)
         self._answers[key] = now_s + keep_s, found
         return found
 
-    async def read_subjects(self) -> list[SubjectView]:
-        return await self.read("/sampan/subjects", list[SubjectView])
-
-    async def read_jobs(self) -> list[JobInfo]:
-        found = await _wait(lambda: call_jobs(self._client, "List", JobFilter(), JobList), LIMIT_S)
-        return list(found.jobs)
-
-    async def fetch(
-        self,
-        path: str,
-        parse: Callable[[Response], T],
-        query: dict[str, object],
-        limit_s: float = LIMIT_S,
-    ) -> T:
+    async def fetch(self, path: str, parse: Callable[[Response], T], **query: object) -> T:
         """Return what `parse` makes of the whole response. Raises a kind of errors.py."""
-        pairs, in_use = [(name, str(value)) for name, value in query.items()], list[SocketStream]()
+        pairs = [(name, str(value)) for name, value in query.items()]
+        streams = [self._idle.pop()] if (is_kept := bool(self._idle)) else []
 
-        def ask(stream: SocketStream) -> T:
-            in_use.append(stream)
-            is_whole = False
-            try:
-                found = parse(self._client.call("GET", path, query=pairs, via=_KeptStream(stream)))
-                is_whole = True
-            except EngineError as error:
-                is_whole = True
-                if error.detail == "page not found":
-                    raise Unsupported(_OLD, hint="upgrade Sampan on that machine") from error
-                raise _KINDS.get(error.status, Unavailable)(error.detail) from error
-            except msgspec.DecodeError as error:
-                raise Unsupported(f"the engine's answer to {path} is unknown: {error}") from error
-            finally:
-                in_use.clear()
-                if is_whole and len(self._idle) < _MOST_IDLE:
-                    self._idle.append(stream)
-                else:
-                    stream.close()
+        def ask() -> T:
+            streams[:] = streams or [dial(self.client.endpoint)]
+            return parse(self.client.call("GET", path, query=pairs, via=streams[0]))
+
+        try:
+            found = await self.run(ask)
+            self._idle.append(streams.pop())
             return found
-
-        def ask_any() -> T:
-            while kept := self._take_idle():
-                with suppress(ConnectFailed):  # the engine has closed it meanwhile
-                    return ask(kept)
-            return ask(dial(self._client.endpoint))
-
-        try:
-            return await _wait(ask_any, limit_s)
+        except ConnectFailed:
+            if not is_kept:
+                raise
+            return await self.fetch(path, parse, **query)  # the engine had closed the connection
+        except EngineError as error:
+            if error.detail == "page not found":
+                raise Unsupported(_OLD, hint="upgrade Sampan on that machine") from error
+            raise _KINDS.get(error.status, Unavailable)(error.detail) from error
+        except msgspec.DecodeError as error:
+            raise Unsupported(f"the engine's answer to {path} is unknown: {error}") from error
         finally:
-            for stream in [*in_use, *self._idle] if in_use else ():  # they may all be dead
+            for stream in streams:
                 stream.abort()
+                stream.close()
 
-    def _take_idle(self) -> SocketStream | None:
-        with suppress(IndexError):
-            return self._idle.pop()
-        return None
+    async def run(self, work: Callable[[], T]) -> T:
+        """Call `work` in a thread of its own. Raises Unavailable after the time limit."""
+        future: Future[T] = Future()
+        future.set_running_or_notify_cancel()
 
+        def call() -> None:
+            try:
+                future.set_result(work())
+            except Exception as error:  # noqa: BLE001 - the caller's
+                future.set_exception(error)
 
-async def _wait(work: Callable[[], T], limit_s: float) -> T:
-    """Run `work` in a thread of its own. Raises Unavailable after `limit_s`."""
-    future: Future[T] = Future()
-    future.set_running_or_notify_cancel()
-
-    def run() -> None:
+        Thread(target=call, daemon=True).start()
         try:
-            future.set_result(work())
-        except Exception as error:  # noqa: BLE001 - the caller's
-            future.set_exception(error)
-
-    Thread(target=run, daemon=True).start()
-    try:
-        async with asyncio.timeout(limit_s):
-            return await asyncio.wrap_future(future)
-    except TimeoutError:
-        raise Unavailable(f"the engine hasn't answered for {limit_s:.0f} s") from None
+            async with asyncio.timeout(self._limit_s):
+                return await asyncio.wrap_future(future)
+        except TimeoutError:
+            raise Unavailable(f"the engine hasn't answered for {self._limit_s:.0f} s") from None
 
 
 async def attempt(work: Awaitable[T]) -> T | SampanError:

@@ -4,7 +4,6 @@ import asyncio
 import re
 from collections import deque
 from collections.abc import Iterable, Iterator, Sequence
-from datetime import datetime
 from itertools import chain
 
 from msgspec import Struct
@@ -12,26 +11,28 @@ from msgspec import Struct
 from sampan.client.exchange import Response
 from sampan.dashboard.engine import EngineReader, attempt
 from sampan.errors import SampanError
+from sampan.lib.go.gotime import NANOS, parse_ns
 from sampan.wire.recorder.records import RecordedFact, RunLine
 from sampan.wire.recorder.subjects import SubjectContainer
 from sampan.wire.stdcopy import Demultiplexer
 
 _SHOWN_LINES, _SEARCHED_LINES = 200, 5000  # of all replicas together
 _MOST_REPLICAS = 8
+_STREAMS = {"stdout": 1, "stderr": 1, "timestamps": 1}
 _SHOWN_SIGNS, _READ_BYTES = 2000, 1 << 16  # of a line
-_STAMP = re.compile(r"(\d{4}-\d\d-\d\dT[\d:.]+Z) ")
+_STAMP = re.compile(r"\d{4}-\d\d-\d\dT[\d:.]+Z")
 # Colours and other commands to a terminal, and characters that turn the text around.
 _UNSEEN = re.compile(r"\x1b\[[0-9;?]*[A-Za-z]|[\0-\b\n-\x1f\x7f-\x9f\u202a-\u202e\u2066-\u2069]")
 _ERROR = re.compile(r"\b(ERROR|FATAL|CRITICAL|panic|Traceback|\w+Error:|level=error)")
 
 
-class ShownLine(Struct, frozen=True, order=True):
-    """Every second of the `parts` matches the search. A line without parts is a run's start."""
+class ShownLine(Struct, frozen=True):
+    """Every second of the `parts` matches the search."""
 
     time_s: float
     container: str
-    parts: tuple[str, ...] = ()
-    is_error: bool = False
+    parts: tuple[str, ...]
+    is_error: bool
 
 
 class ShownLog(Struct, frozen=True):
@@ -58,7 +59,7 @@ async def read_logs(
         if isinstance(kept, SampanError):
             logs.append(ShownLog(end, [], [kept.message]))
             continue
-        lines = _select(((one.Time, one.Text) for one in kept), "", sought)
+        lines = _select((f"{one.Time} {one.Text}" for one in kept), "", sought)
         lines = [line for line in lines if (line.time_s, line.parts) not in seen]
         logs += [ShownLog(end, lines, [])] if lines or not logs else []
         if sum(len(log.lines) for log in logs) > 2 * _SHOWN_LINES:
@@ -77,57 +78,44 @@ async def _read_present(
         notes.append(f"These are the lines of {len(some)} of its {len(containers)} containers.")
 
     async def read(one: SubjectContainer) -> list[ShownLine]:
-        name = one.Name if some[1:] else ""
-        query: dict[str, object] = {"stdout": 1, "stderr": 1, "timestamps": 1, "tail": tail}
-        path = f"/containers/{one.Id}/logs"
-        found = await attempt(engine.fetch(path, lambda x: _select(_split(x), name, sought), query))
-        if isinstance(found, SampanError):
-            notes.append(f"{one.Name}: {found.message}")
+        def parse(response: Response) -> list[ShownLine]:
+            return _select(_split(response), one.Name if some[1:] else "", sought)
+
+        path, since = f"/containers/{one.Id}/logs", 0 if sought else f"{one.Started:.3f}"
+        try:
+            return await engine.fetch(path, parse, **_STREAMS, tail=tail, since=since)
+        except SampanError as error:
+            notes.append(f"{one.Name}: {error.message}")
             return []
-        is_restarted = found and found[0].time_s < one.Started - 1 and not sought
-        return [*found, ShownLine(one.Started - 0.5, name)] if is_restarted else found
 
     lines = sorted(chain(*await asyncio.gather(*map(read, some))), key=lambda line: line.time_s)
     return ShownLog(None, lines[-_SHOWN_LINES:], notes)
 
 
-def _split(response: Response) -> Iterator[tuple[str, str]]:
-    """Yield the time and text of each line, from frames or from a terminal's plain stream."""
+def _split(response: Response) -> Iterator[str]:
+    """Yield the lines, from frames or from a terminal's plain stream."""
     is_framed = "multiplexed" in response.headers.get("content-type", "")
     frames, rests = Demultiplexer(), dict[int, bytes]()
-
-    def read_lines() -> Iterator[bytes]:
-        for chunk in response.chunks():
-            for stream, data in frames.feed(chunk) if is_framed else [(0, chunk)]:
-                *lines, rest = (rests.get(stream, b"") + data).split(b"\n")
-                rests[stream] = rest[:_READ_BYTES]
-                yield from lines
-        yield from rests.values()
-
-    stamp = ""
-    for line in filter(None, read_lines()):
-        text = line.decode(errors="replace")
-        stamp, text = (
-            (head[1], text[head.end() :]) if (head := _STAMP.match(text)) else (stamp, text)
-        )
-        yield stamp, text
+    for chunk in response.chunks():
+        for stream, data in frames.feed(chunk) if is_framed else [(0, chunk)]:
+            *lines, rest = (rests.get(stream, b"") + data).split(b"\n")
+            rests[stream] = rest[:_READ_BYTES]
+            yield from (line.decode(errors="replace") for line in lines)
+    yield from (rest.decode(errors="replace") for rest in rests.values() if rest)
 
 
-def _select(
-    lines: Iterable[tuple[str, str]], container: str, sought: re.Pattern[str] | None
-) -> list[ShownLine]:
-    """Return the last matching lines, as plain text; long ones are cut around the first match."""
-    texts = ((stamp, _UNSEEN.sub("", text)) for stamp, text in lines)
+def _select(lines: Iterable[str], name: str, sought: re.Pattern[str] | None) -> list[ShownLine]:
+    """Return the last matching lines, which begin with their times, as plain text."""
+    split = (_UNSEEN.sub("", line).partition(" ") for line in lines)
     shown = []
-    for stamp, text in deque((x for x in texts if not sought or sought.search(x[1])), _SHOWN_LINES):
-        match = sought.search(text) if sought and text[_SHOWN_SIGNS:] else None
-        first = max(0, match.start() - _SHOWN_SIGNS // 2) if match else 0
-        cut = (
-            "…" * bool(first)
-            + text[first:][:_SHOWN_SIGNS]
-            + "…" * bool(text[first:][_SHOWN_SIGNS:])
-        )
-        time_s = datetime.fromisoformat(stamp).timestamp() if stamp else 0
+    for stamp, _, text in deque(
+        (x for x in split if not sought or sought.search(x[2])), _SHOWN_LINES
+    ):
+        match = sought.search(text) if sought else None
+        first = max(0, match.end() - _SHOWN_SIGNS) if match else 0  # a long line keeps its match
+        end = first + _SHOWN_SIGNS
+        cut = "…" * (first > 0) + text[first:end] + "…" * (end < len(text))
+        time_s = parse_ns(stamp) / NANOS if _STAMP.fullmatch(stamp) else 0
         parts = sought.split(cut, 20) if sought else [cut]
-        shown.append(ShownLine(time_s, container, tuple(parts), bool(_ERROR.search(cut))))
+        shown.append(ShownLine(time_s, name, tuple(parts), bool(_ERROR.search(cut))))
     return shown

@@ -3,7 +3,7 @@
 from msgspec import Struct
 
 from sampan.wire.recorder.records import LoadPoint
-from sampan.wire.recorder.subjects import SubjectContainer, SubjectView
+from sampan.wire.recorder.subjects import SubjectView
 
 _TONES = {"running": "well", "healthy": "well", "unhealthy": "fault", "restarting": "fault"}
 _TONES |= dict.fromkeys(("starting", "updating", "paused"), "busy")
@@ -21,7 +21,6 @@ class ServiceRow(Struct, frozen=True, kw_only=True):
     images: list[tuple[str, str]]  # the last part of the name, and the version
     domains: list[str]
     ports: list[int]
-    containers: list[SubjectContainer]
     latest: LoadPoint | None
 
 
@@ -45,7 +44,6 @@ def make_row(subject: SubjectView, latest: LoadPoint | None = None) -> ServiceRo
         images=sorted({split_image(one.Image, one.Version) for one in members}),
         domains=sorted({name for one in members for name in one.Domains}),
         ports=sorted({port for one in members for port in one.Ports}),
-        containers=members,
         latest=None if tone == "end" else latest,
     )
 

@@ -7,12 +7,13 @@ from itertools import groupby
 
 from sampan.dashboard.engine import EngineReader, attempt
 from sampan.dashboard.logs import read_logs
-from sampan.dashboard.rows import make_row
 from sampan.errors import InvalidArgument
 from sampan.wire.recorder.records import LoadReport, RecordedFact, SubjectStory
+from sampan.wire.recorder.subjects import SubjectView
 from sampan.wire.recorder.wording import LOOP_KINDS
 
 SPANS = {"hour": (3600, 60), "day": (86400, 144), "month": (30 * 86400, 180)}  # seconds, points
+_LOAD = "/sampan/load"
 _MOST_FACTS, _MOST_RUNS = 2000, 20
 
 
@@ -24,12 +25,12 @@ async def show_service(engine: EngineReader, query: Mapping[str, str]) -> dict[s
     until_s = until_s if SPANS["month"][0] < until_s < now_s else 0
     story, subjects = await asyncio.gather(
         engine.read("/sampan/history", SubjectStory, name=name, until=until_s, limit=_MOST_FACTS),
-        engine.read_subjects(),
+        engine.read("/sampan/subjects", list[SubjectView]),
     )
     subject = next((one for one in subjects if one.Name == story.Subject), None)
     span = span or ("hour" if subject and subject.First > now_s - 3600 else "day")
     span_s, points = SPANS[span]
-    times = {"since": until_s - span_s, "until": until_s} if until_s else {"since": f"{span_s}s"}
+    since = until_s - span_s if until_s else f"{span_s}s"  # by the engine's clock
     runs = [one for one in reversed(story.Facts) if one.Log]
     number = _read_number(query, "run")
     chosen = [one for one in runs if one.Log == number]
@@ -39,19 +40,19 @@ async def show_service(engine: EngineReader, query: Mapping[str, str]) -> dict[s
     read = chosen or runs[: _MOST_RUNS if words else int(not members)]
     load, logs = await asyncio.gather(
         attempt(
-            engine.read("/sampan/load", LoadReport, keep_s=0, name=name, points=points, **times)
+            engine.read(_LOAD, LoadReport, name=name, since=since, until=until_s, points=points)
         ),
         read_logs(engine, [] if chosen else members, read, words),
     )
     return {
         "story": story,
-        "row": make_row(subject) if subject and members else None,
+        "subject": subject if members else None,
         "span": span,
         "spans": SPANS,
         "until": until_s,
         "load": load,
         "timeline": _fold_loops(story.Facts),
-        "runs": runs[:_MOST_RUNS] + [one for one in runs[_MOST_RUNS:] if one in chosen],
+        "runs": [one for at, one in enumerate(runs) if at < _MOST_RUNS or one in chosen],
         "logs": logs,
     }
 

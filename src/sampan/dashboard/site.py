@@ -19,7 +19,8 @@ from urllib.parse import urlencode
 from aiohttp import web
 from aiohttp.typedefs import Handler
 
-from sampan.dashboard import charts
+from sampan.client.api import Client
+from sampan.dashboard import charts, rows
 from sampan.dashboard.disk import DiskMeter
 from sampan.dashboard.engine import EngineReader
 from sampan.dashboard.overview import show_overview
@@ -34,8 +35,7 @@ log = logging.getLogger(__name__)
 
 View = Callable[[EngineReader, Mapping[str, str]], Awaitable[Mapping[str, object]]]
 
-COOKIE = "sampan_dashboard"
-_PACKAGE = "sampan.dashboard"
+_COOKIE, _PACKAGE = "sampan_dashboard", "sampan.dashboard"
 _STATUSES = {InvalidArgument: 400, Denied: 403, NotFound: 404}
 _POLICY = "Content-Security-Policy"
 _HEADERS = {
@@ -49,14 +49,13 @@ _HEADERS = {
 class DashboardSite:
     """`engine_options` go into each command of ours that a page offers."""
 
-    def __init__(self, engine: EngineReader, host: str, engine_options: Sequence[str]) -> None:
-        self.key, self._cookie = secrets.token_urlsafe(24), secrets.token_urlsafe(24)
-        self.disk = DiskMeter(engine)
-        self._engine, self._place = engine, f"/{secrets.token_hex(6)}/"
-        self._hosts = {"localhost", host.lower()}
+    def __init__(self, client: Client, host: str, engine_options: Sequence[str]) -> None:
+        self.key, self._pass = secrets.token_urlsafe(24), secrets.token_urlsafe(24)
+        self.engine, self.disk = EngineReader(client), DiskMeter(client)
+        self._place, self._hosts = f"/{secrets.token_hex(6)}/", {"localhost", host.lower()}
         self._templates = make_environment(_PACKAGE)
-        program = join_command(["sampan", *engine_options])
-        self._templates.globals |= {"charts": charts, "wording": wording, "program": program}
+        self._templates.globals |= {"charts": charts, "services": rows, "wording": wording}
+        self._templates.globals["program"] = join_command(["sampan", *engine_options])
         self._templates.tests["failure"] = lambda part: isinstance(part, SampanError)
         self._templates.filters |= {
             "size": wording.format_bytes,
@@ -69,14 +68,11 @@ class DashboardSite:
 
     def make_app(self) -> web.Application:
         app = web.Application(middlewares=[self._guard])
-        views: list[tuple[str, str, View]] = [
-            ("", "overview.html", partial(show_overview, self.disk)),
-            ("service", "service.html", show_service),
-            ("safety", "safety.html", show_safety),
-        ]
         app.router.add_get("/static/{name}", partial(send_static, _PACKAGE))
-        for path, template, view in views:
-            app.router.add_get(self._place + path, partial(self._show, template, view))
+        for path, view in (("service", show_service), ("safety", show_safety)):
+            app.router.add_get(self._place + path, partial(self._show, f"{path}.html", view))
+        overview = partial(show_overview, self.disk)
+        app.router.add_get(self._place, partial(self._show, "overview.html", overview))
         return app
 
     @web.middleware
@@ -85,12 +81,10 @@ class DashboardSite:
         if not self._is_our_host(request) or request.headers.get("Origin", origin) != origin:
             return web.Response(status=403, text="The request's Host or Origin isn't ours.\n")
         if request.path == "/" and _is_equal(request.query.get("key", ""), self.key):
-            response = web.Response(status=303, headers={**_HEADERS, "Location": self._place})
-            response.set_cookie(
-                COOKIE, self._cookie, path=self._place, httponly=True, samesite="Lax"
-            )
-            return response
-        is_admitted = _is_equal(request.cookies.get(COOKIE, ""), self._cookie)
+            answer = web.Response(status=303, headers={**_HEADERS, "Location": self._place})
+            answer.set_cookie(_COOKIE, self._pass, path=self._place, httponly=True, samesite="Lax")
+            return answer
+        is_admitted = _is_equal(request.cookies.get(_COOKIE, ""), self._pass)
         if is_admitted or request.path.startswith("/static/"):
             return await handler(request)
         error = Denied("this page needs a key", hint="open the address that the command printed")
@@ -107,7 +101,7 @@ class DashboardSite:
     async def _show(self, template: str, view: View, request: web.Request) -> web.Response:
         query = {name: text for name, text in request.query.items() if text}
         try:
-            return self._render(template, query, await view(self._engine, query), 200)
+            return self._render(template, query, await view(self.engine, query), 200)
         except SampanError as error:
             failure, status = error, _STATUSES.get(type(error), 503)
         except Exception:
