@@ -87,7 +87,8 @@ class Harbour(Server):
             self.go(day, 3)
             if day == -16:  # the backups' disk is away
                 (self.home / "backups").rename(self.home / "away")
-            self.sampan("backup", check=day != -16, timeout=300)
+            schedule = ("--schedule", "0 3 * * *") if day == 0 else ()
+            self.sampan("backup", *schedule, check=day != -16, timeout=300)
             if day == -16:
                 (self.home / "away").rename(self.home / "backups")
             if day % 7 == -2 % 7:
@@ -104,7 +105,6 @@ class Harbour(Server):
         self.release("nextcloud:30.0.5")
         self.await_fact("shop/web", "over", 600)
         self.clock.set_ahead(0)
-        self.sampan("backup", "--schedule", "0 3 * * *", "--dry-run", check=False)
         self.sampan("job", "create", "--schedule", "30 2 * * *", "invoices", "busybox", "true")
         self.sampan("job", "run", "invoices")
         self.sampan("volume", "snapshot", "shop_orders", "before-coupons")

@@ -7,6 +7,7 @@ import math
 import time
 from collections.abc import Callable, Iterator, Sequence
 from operator import attrgetter
+from statistics import fmean
 
 from msgspec import Struct
 
@@ -28,11 +29,10 @@ _TICKS = ((7200, 600, "%H:%M"), (2 * 86400, 3 * 3600, "%H:%M"), (math.inf, 4 * 8
 
 
 class LoadChart(Struct, frozen=True):
-    """`curves` are named by their class in the style sheet, and `scale` runs from the top down."""
+    """`figures` and `curves` are named by their class in the style sheet; `scale` runs downward."""
 
     title: str
-    latest: str
-    figures: str
+    figures: dict[str, str]
     scale: list[str]
     curves: dict[str, Curve]
 
@@ -80,29 +80,20 @@ def draw_load(report: LoadReport, points: Sequence[LoadPoint]) -> list[LoadChart
     """Return the charts of processor, memory and network. `points` isn't empty."""
 
     def make(title: str, show: Callable[[float], str], least: float, **members: str) -> LoadChart:
-        values = {key: list(map(attrgetter(name), points)) for key, name in members.items()}
-        highest = max(least, *map(max, values.values()))
-        top = _round_up(highest, is_decimal=show is format_percent)
-        mean = sum(values["mean"]) / len(points)
-        figures = f"mean {show(mean)}, peak {show(max(values.get('peak', values['mean'])))}"
-        if limit := values.get("limit", [0])[-1]:
-            figures += f", limit {show(limit)}"
-        latest = show(values["mean"][-1])
-        if "sent" in values:
-            latest, figures = f"↓ {latest}", f"↑ {show(values['sent'][-1])}"
-        limited = [one for one in points if one.MemoryLimit]
-        curves = {
-            key: draw(report, limited if key == "limit" else points, name, top)
-            for key, name in members.items()
-        }
-        return LoadChart(title, latest, figures, [show(top), show(top / 2), "0"], curves)
+        highest = max(least, *(getattr(one, name) for one in points for name in members.values()))
+        top, figures, curves = _round_up(highest, is_decimal=show is format_percent), {}, {}
+        for key, name in members.items():
+            if some := [one for one in points if key != "limit" or one.MemoryLimit]:
+                values = [getattr(one, name) for one in some]
+                figure = {"peak": max(values), "limit": values[-1]}.get(key, fmean(values))
+                figures[key], curves[key] = show(figure), draw(report, some, name, top)
+        return LoadChart(title, figures, [show(top), show(top / 2), "0"], curves)
 
+    memory = {"mean": "Memory", "peak": "MemoryPeak", "limit": "MemoryLimit"}
     return [
-        make("Processor", format_percent, 10, peak="CpuPeak", mean="Cpu"),
-        make(
-            "Memory", format_bytes, 1 << 20, peak="MemoryPeak", mean="Memory", limit="MemoryLimit"
-        ),
-        make("Network", lambda x: f"{format_bytes(x)}/s", 8192, mean="Received", sent="Sent"),
+        make("Processor", format_percent, 10, mean="Cpu", peak="CpuPeak"),
+        make("Memory", format_bytes, 1 << 20, **memory),
+        make("Network", lambda x: f"{format_bytes(x)}/s", 8192, received="Received", sent="Sent"),
     ]
 
 

@@ -81,14 +81,14 @@ async def _read_present(
         def parse(response: Response) -> list[ShownLine]:
             return _select(_split(response), one.Name if some[1:] else "", sought)
 
-        path, since = f"/containers/{one.Id}/logs", 0 if sought else f"{one.Started:.3f}"
         try:
-            return await engine.fetch(path, parse, **_STREAMS, tail=tail, since=since)
+            return await engine.fetch(f"/containers/{one.Id}/logs", parse, **_STREAMS, tail=tail)
         except SampanError as error:
             notes.append(f"{one.Name}: {error.message}")
             return []
 
     lines = sorted(chain(*await asyncio.gather(*map(read, some))), key=lambda line: line.time_s)
+    notes += [f"Only the last {_SHOWN_LINES} lines are shown."] * (len(lines) >= _SHOWN_LINES)
     return ShownLog(None, lines[-_SHOWN_LINES:], notes)
 
 

@@ -3,10 +3,8 @@
 from contextlib import suppress
 
 from sampan.engine.containers.record import Container
-from sampan.engine.containers.views.parts import format_status
 from sampan.engine.domains.targets import list_domains, list_shown_ports
 from sampan.errors import Unavailable
-from sampan.lib.go.gotime import NANOS, now_ns
 from sampan.lib.labels import TASK_LABEL
 from sampan.recorder.facts import JOB_LABEL, find_subject
 from sampan.recorder.narrator import read_version
@@ -43,9 +41,7 @@ def _describe(container: Container, *, is_updated: bool) -> SubjectContainer:
         Id=container.id,
         Name=container.name,
         State="updating" if is_updated else state.status,
-        Status=format_status(state, now_ns()),
         Health=state.health.status if state.health and state.pid else "",
-        Started=state.started_ns / NANOS,
         Image=container.image_name,
         Version=read_version(container).version,
         Domains=list(list_domains(container)),

@@ -15,17 +15,16 @@ _BLOCKS = {"div", "li", "p", "td", "th", "h1", "h2", "h3", "code", "time", "pre"
 class Served(Program):
     """`address` has the key, `home` is the overview, and `log` has all that the command printed."""
 
-    address = ""
+    address, program = "", (SAMPAN,)
 
-    def __init__(self, host, folder, *options, **environment):
-        self.log, self._options = folder / "dashboard.log", options
+    def __init__(self, host, folder, **environment):
+        self.log = folder / "dashboard.log"
         chosen = {"DOCKER_HOST": host, "DOCKER_CONFIG": str(folder)}
         self._environment = {**os.environ, **chosen, **environment}
 
     def start(self):
         self.log.write_text("")
-        words = (*self._options, "dashboard", "--listen", "127.0.0.1:0")
-        self.launch(SAMPAN, *words, env=self._environment)
+        self.launch(*self.program, "dashboard", "--listen", "127.0.0.1:0", env=self._environment)
         self.address = self.answers()[0]
         cookies = urllib.request.HTTPCookieProcessor()
         self._opener = urllib.request.build_opener(cookies, urllib.request.ProxyHandler({}))

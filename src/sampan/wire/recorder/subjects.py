@@ -9,9 +9,7 @@ class SubjectContainer(Wire, frozen=True, kw_only=True):
     Id: str
     Name: str
     State: str
-    Status: str
     Health: str
-    Started: float
     Image: str
     Version: str
     Domains: list[str]
