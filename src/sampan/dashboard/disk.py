@@ -13,7 +13,7 @@ from sampan.wire.trash import TrashReport
 
 _PAUSE_S, _LIMIT_S = 600.0, 3600.0
 _PAUSE_FACTOR = 300  # times a measurement's duration: a third of a percent of the engine's time
-_KINDS = {"Image": "Images", "Container": "Containers", "Volume": "Volumes", "BuildCache": "Builds"}
+_KINDS = {"ImageUsage": "Images", "ContainerUsage": "Containers", "VolumeUsage": "Volumes"}
 
 
 class DiskMeter:
@@ -33,7 +33,8 @@ class DiskMeter:
         try:
             totals = compute_totals(await self._engine.read("/system/df", Plain), verbose=False)
             trash = await self._engine.read("/trash", TrashReport)
-            self.sizes = {_KINDS[key]: totals[f"{key}Usage"]["TotalSize"] for key in _KINDS}
+            self.sizes = {title: totals[key]["TotalSize"] for key, title in _KINDS.items()}
+            self.sizes["Build cache"] = totals["BuildCacheUsage"]["TotalSize"]
             self.sizes["Trash"] = sum(one.Size for one in trash.Items)
             self.measured_s, self.failure = time.time(), ""
             pause_s = max(_PAUSE_S, (time.monotonic() - begun_s) * _PAUSE_FACTOR)

@@ -1,6 +1,7 @@
 """The overview: is all well?"""
 
 import asyncio
+import re
 import time
 from collections.abc import Iterable, Mapping
 from itertools import chain
@@ -18,7 +19,7 @@ _PAGE_ROWS = 60
 _FEW_SUBJECTS = 100  # more get coarser charts, which the engine sums up in a sixth of the time
 _YOUNG_S = 2 * 3600  # a shorter history is drawn over an hour
 _ORDERS = {"processor": "Cpu", "memory": "Memory"}
-_NO_SERVICES = "sampan-restore-test-"  # the copies of containers in which a backup is tried
+_NO_SERVICE = re.compile(r"[^/]* [^/]*|sampan-restore-test-.*")  # "the backup", and its copies
 
 
 async def show_overview(
@@ -49,7 +50,7 @@ async def show_overview(
     if order := _ORDERS.get(query.get("sort", "")):
         chosen.sort(key=lambda row: -getattr(row.latest, order, -1))
     pages = [chosen[at : at + _PAGE_ROWS] for at in range(0, len(chosen), _PAGE_ROWS)]
-    gone = [x for x in subjects if not (x.Containers or " " in x.Name or _NO_SERVICES in x.Name)]
+    gone = [one for one in subjects if not (one.Containers or _NO_SERVICE.fullmatch(one.Name))]
     return {
         "status": status,
         "host": host,

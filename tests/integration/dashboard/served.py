@@ -1,10 +1,11 @@
 """`sampan dashboard` as a process, and a visitor who has opened its address."""
 
+import http.client
 import os
 import re
-import urllib.error
-import urllib.request
+from contextlib import closing
 from html.parser import HTMLParser
+from urllib.parse import urlsplit
 
 from integration.harness import PATIENCE, SAMPAN
 from unit.hub.servers import Program
@@ -26,25 +27,25 @@ class Served(Program):
         self.log.write_text("")
         self.launch(*self.program, "dashboard", "--listen", "127.0.0.1:0", env=self._environment)
         self.address = self.answers()[0]
-        cookies = urllib.request.HTTPCookieProcessor()
-        self._opener = urllib.request.build_opener(cookies, urllib.request.ProxyHandler({}))
-        self.home = self._open(self.address)[2]
-        self.cookie = next(f"{one.name}={one.value}" for one in cookies.cookiejar)
+        self._url = urlsplit(self.address)
+        self.port, self.entry = self._url.port, f"/?{self._url.query}"
+        headers = self.ask(self.entry)[1]
+        self.place, self.cookie = headers["Location"], headers["Set-Cookie"].partition(";")[0]
+        self.home = f"http://{self._url.netloc}{self.place}"
 
     def answers(self):
         return re.search(r"http://\S+key=\S+(?=\n)", self.log.read_text())
 
-    def _open(self, url):
-        try:
-            answer = self._opener.open(url, timeout=60 * PATIENCE)
-        except urllib.error.HTTPError as error:
-            answer = error
-        with answer:
-            return answer.status, answer.read().decode(), answer.url
+    def ask(self, target, method="GET", **headers):
+        """Return status, headers and text of a request that has only the given headers."""
+        with closing(http.client.HTTPConnection(self._url.netloc, timeout=60 * PATIENCE)) as link:
+            link.request(method, target, headers=headers)
+            answer = link.getresponse()
+            return answer.status, answer.headers, answer.read().decode()
 
     def get(self, path=""):
         """Return the status and the HTML of a page."""
-        return self._open(self.home + path)[:2]
+        return self.ask(self.place + path, Cookie=self.cookie)[::2]
 
     def read(self, path="", status=200):
         """Return a page's text, with single spaces."""

@@ -1,14 +1,12 @@
 """The dashboard of a real engine, after a short night: read plainly, and in Chromium."""
 
 import html
-import http.client
 import os
 import re
 import socket
 import subprocess
-from contextlib import closing
 from types import SimpleNamespace
-from urllib.parse import quote, urlsplit
+from urllib.parse import quote
 
 import pytest
 
@@ -183,32 +181,25 @@ def test_a_command_can_be_pasted_whatever_a_name_holds(night, shell, tmp_path):
     assert not (tmp_path / "pwned").exists()
 
 
-def ask(served, target, method="GET", **headers):
-    with closing(http.client.HTTPConnection(urlsplit(served.home).netloc)) as connection:
-        connection.request(method, target, headers=headers)
-        answer = connection.getresponse()
-        return answer.status, answer.headers, answer.read().decode()
-
-
 def test_only_the_key_s_holder_is_admitted_and_only_by_our_address(night):
     served = night.served
-    place, entry = urlsplit(served.home).path, f"/?{urlsplit(served.address).query}"
+    place, entry = served.place, served.entry
     key, own = entry.partition("=")[2], {"Cookie": served.cookie}
-    status, headers, _ = ask(served, entry)
+    status, headers, _ = served.ask(entry)
     assert (status, headers["Location"], headers["Referrer-Policy"]) == (303, place, "no-referrer")
     assert {"HttpOnly", f"Path={place}", "SameSite=Lax"} <= set(headers["Set-Cookie"].split("; "))
     assert key not in str(headers)
     for target in ("/", "/?key=", "/?key=%C3%A4", place, f"{place}safety?key={key}", "/nowhere"):
-        status, _, text = ask(served, target)
+        status, _, text = served.ask(target)
         assert (status, place in text) == (403, False), target
-    assert ask(served, place, Cookie=f"sampan_dashboard={key}")[0] == 403
+    assert served.ask(place, Cookie=f"sampan_dashboard={key}")[0] == 403
     for host, status in (("localhost:1", 200), ("[::1]", 200), ("shop.test", 403), ("a:b", 403)):
-        assert ask(served, place, Host=host, **own)[0] == status, host
+        assert served.ask(place, Host=host, **own)[0] == status, host
     for origin in ("http://127.0.0.1:1", "null"):
-        assert ask(served, place, Origin=origin, **own)[0] == 403
-    assert ask(served, place, "POST", **own)[0] == 405
-    assert ask(served, "/static/..%2Fsite.py")[0] == 404
-    with socket.create_connection(("127.0.0.1", urlsplit(served.home).port)) as raw:
+        assert served.ask(place, Origin=origin, **own)[0] == 403
+    assert served.ask(place, "POST", **own)[0] == 405
+    assert served.ask("/static/..%2Fsite.py")[0] == 404
+    with socket.create_connection(("127.0.0.1", served.port)) as raw:
         raw.sendall(f"GET {entry} NONSENSE\r\n\r\n".encode())
         assert b" 400 " in raw.recv(100)
     assert served.log.read_text() == f"{served.address}\n"

@@ -1,7 +1,7 @@
 "use strict";
-// Fetch the page again and again, but only while it is seen, and not under the reader's hands.
+// Fetch the page again and again, but only while it is seen, and not at once under the reader's hands.
 const PAUSE_MS = 15000;
-let isFetching = false;
+let isFetching = false, deferred = 0;
 
 function isInUse() {
   const { activeElement } = document;
@@ -19,8 +19,9 @@ function replacePage(page) {
 }
 
 async function refresh() {
-  if (document.hidden || isFetching || isInUse()) return;
+  if (document.hidden || isFetching || (isInUse() && ++deferred < 4)) return;
   isFetching = true;
+  deferred = 0;
   try {
     const answer = await fetch(location.href, { signal: AbortSignal.timeout(4 * PAUSE_MS) });
     const page = new DOMParser().parseFromString(await answer.text(), "text/html");

@@ -7,7 +7,7 @@ from sampan.cli.flags import Flag, Flags
 
 def _name_engine(context: Context) -> list[str]:
     """Return the options with which a copied command reaches this engine from another terminal."""
-    if context.engine_name == "default" and context.environment.get("DOCKER_HOST", context.host):
+    if context.host or (context.environment.get("DOCKER_HOST") and not context.chosen):
         return ["-H", context.default_address]
     is_chosen = context.chosen or context.environment.get("DOCKER_CONTEXT")
     return ["--context", context.engine_name] if is_chosen else []
