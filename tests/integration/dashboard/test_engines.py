@@ -5,11 +5,13 @@ import signal
 import socket
 import subprocess
 import sys
+import time
 
 from integration.dashboard.served import Served
 from integration.engine.test_other_systems import AS_ON_MACOS
 from integration.harness import BUSYBOX, SAMPAN, Engine, eventually
 from integration.hub.sshd import Sshd
+from integration.updates.test_automatic import Releasing
 from programs import program, write_script
 from released.versions import RELEASES, find_program
 
@@ -53,6 +55,24 @@ def test_the_pages_wait_for_an_engine_that_is_away_and_refuse_an_old_one(tmp_pat
             refused = engine.sampan("dashboard", "--listen", "127.0.0.1:0", check=False)
     assert (refused.returncode, refused.stdout) == (1, "")
     assert refused.stderr.startswith("this engine has no dashboard: it is Docker, or an older")
+
+
+def test_the_list_of_updates_asks_no_registry(file_engine, tmp_path):
+    hour = (time.localtime().tm_hour + 12) % 24  # the engine itself doesn't check before then
+    labels = (
+        "-l",
+        "org.sampan.update=minor",
+        "-l",
+        f"org.sampan.update-window={hour:02}:00-{hour:02}:30",
+    )
+    with Served(file_engine.host, tmp_path) as served:
+        with Releasing() as registry:
+            image = registry.release("app:1.0.0", "one")
+            file_engine.sampan("run", "-d", *labels, image, "sh", "/main")
+            registry.release("app:1.1.0", "two")
+            assert "app:1.0.0 not checked yet" in served.read("safety")
+            file_engine.sampan("updates")
+        assert "app:1.0.0 → 1.1.0 waits for the window" in served.read("safety")
 
 
 def test_a_start_that_fails_says_why(file_engine):
