@@ -178,6 +178,6 @@ def _stop_welcome_page() -> None:
         words = re.sub(r"#.*", "", _PACKAGED_FILE.read_text(errors="replace")).split()
         command = Path(f"/proc/{found[1]}/cmdline").read_bytes()
         if " ".join(words) == _WELCOME_PAGE and command.endswith(bytes(_PACKAGED_FILE) + b"\0"):
+            log.info(fields("caddy.disabling_welcome_page", unit="caddy.service"))
             disabling = ["systemctl", "disable", "--now", "caddy.service"]
             subprocess.run(disabling, check=True, capture_output=True, timeout=_COMMAND_S)
-            log.info(fields("caddy.welcome_page_stopped"))
