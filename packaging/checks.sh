@@ -178,7 +178,7 @@ check_deb() {
 boot_arm() { # the main job with the .deb and then with the file, on a machine of scripts/stock-arm
     export PATH=/usr/local/bin:/usr/sbin:/usr/bin HOME=/root
     mount -t proc proc /proc && mount -t sysfs sys /sys && mount -t cgroup2 cgroup /sys/fs/cgroup
-    mount -t devtmpfs dev /dev && mount -t tmpfs run /run && mkdir /dev/pts && mount -t devpts pts /dev/pts
+    mount -t devtmpfs dev /dev && mount -t tmpfs run /run && mkdir /dev/{pts,shm} && mount -t devpts pts /dev/pts
     ln -s /proc/self/fd /dev/fd
     ip link set lo up
     trap 'busybox reboot -f' EXIT
