@@ -257,7 +257,7 @@ def test_slirp4netns_and_a_delegated_group_work_and_nothing_stays():
         assert find_processes(account, "slirp4netns")
         identifier = account.sampan("run", "-d", *WEB).stdout.strip()
         account.sampan("pause", identifier)
-        [events] = account.groups[0].glob(f"*/{identifier}/cgroup.events")
+        [events] = account.groups[0].glob(f"*/docker/{identifier}/cgroup.events")
         eventually(lambda: "frozen 1" in events.read_text())  # the kernel takes its time
         account.remove_containers()
         account.stop()
