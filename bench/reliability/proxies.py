@@ -90,7 +90,8 @@ def load(site, outcome, rate):
     """Send `rate` requests a second to each proxy, every other one a POST, which none repeats.
 
     A server that keeps connections reads them no more while it exits. A POST can meet that moment
-    under any engine, so such losses are only counted.
+    under any engine, so such losses are only counted. So are those of Caddy in a container while no
+    daemon runs: it looks the name up for each connection, and the name server is the daemon's.
 
     Yields, by proxy and version, the times of the answers.
     """
@@ -98,11 +99,15 @@ def load(site, outcome, rate):
 
     def repeat(name, port, method):
         while not done.wait(2 / rate):
+            begun = time.monotonic()
             try:
                 with closing(connect(port)) as connection:
                     version = fetch(connection, method=method).decode()
                 answers[name].setdefault(version, []).append(time.time())
             except (OSError, http.client.HTTPException) as error:
+                if name == "caddy" and begun < site.daemon_since:
+                    outcome.figures["lost through caddy without a daemon"] += 1
+                    continue
                 if method == "POST" and site.server == KEEPING:
                     outcome.figures[f"POSTs lost through {name}"] += 1
                     continue
@@ -167,6 +172,9 @@ def kill_behind_proxies(site, kills, seed, rate):
             site.compose("up", "-d")
             outcome.check(set(site.ask()) == {version}, f"after {version}: {site.ask()}")
     outcome.figures.update(Counter(found), kills=kills)
+    if "caddy" in site.proxies:
+        lookups = site.compose("logs", "caddy").stdout.count('"msg":"dial tcp: lookup web')
+        outcome.figures["failed lookups in caddy's log"] = lookups
     return outcome
 
 
