@@ -20,6 +20,7 @@ from typing import NamedTuple
 
 from bench.speed.driven import Driven, Figure
 from bench.speed.engines import PEERS
+from bench.speed.large_image import push_large_image
 from integration.harness import BUSYBOX
 from programs import program
 
@@ -180,9 +181,9 @@ def export(engine, scratch):
         yield lambda: engine.time(lambda: engine.pass_on("export", "holder"))
 
 
-@workload(0.75)
+@workload(0.9, judged_by="wall")
 def cp_in(engine, scratch):
-    """cp of 100 MB into a container"""
+    """cp of 100 MB into a stopped container (goal: by the clock)"""
     with _holding_blob(engine, scratch) as blob:
         yield lambda: engine.timed("cp", blob, "holder:/blob")
 
@@ -304,6 +305,24 @@ def pull(engine, scratch):
 
         yield once
         engine.docker("rmi", name)
+
+
+@workload(0.5, STORES, "wall")
+def pull_large(engine, scratch):
+    """pull of 2 GB in 12 layers with 100,000 files, and a run of it (goal: by the clock)"""
+    with closing(Server(scratch)) as server:
+        name = push_large_image(server.host)
+
+        def pull_and_run() -> None:
+            engine.docker("pull", "-q", *engine.plain_http, name)
+            engine.docker("run", "--rm", name, "true")
+
+        def once() -> Figure:
+            figure = engine.time(pull_and_run, without=server.pid)
+            engine.docker("rmi", name)
+            return figure
+
+        yield once
 
 
 @contextmanager

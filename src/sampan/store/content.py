@@ -29,6 +29,7 @@ from sampan.errors import DataLoss, Internal, NotFound
 from sampan.lib.atomicfile import fsync_dir, write_all
 from sampan.linux.sync import start_writeback
 from sampan.oci.digest import PREFIX, Digest, encoded, parse_digest
+from sampan.store.disk import measure_allocated
 from sampan.store.trees.members import NoSpace, is_full
 
 PARTIAL_LEAST_BYTES = 1 << 20  # less is quickly fetched again
@@ -234,6 +235,7 @@ class ContentStore:
         self._blobs = root / "blobs" / "sha256"
         self._ingest = root / "ingest"
         self._partial = root / "partial"
+        self._allocated: dict[str, int] = {}
         self._blobs.mkdir(parents=True, exist_ok=True, mode=0o700)
         self._ingest.mkdir(exist_ok=True, mode=0o700)
         self._partial.mkdir(exist_ok=True, mode=0o700)
@@ -307,12 +309,11 @@ class ContentStore:
             yield Digest(PREFIX + path.name)
 
     def measure_all(self) -> dict[str, int]:
-        """Return the disk space of each blob."""
-        sizes = {}
-        with os.scandir(self._blobs) as entries:
-            for entry in entries:
-                with suppress(FileNotFoundError):
-                    sizes[PREFIX + entry.name] = entry.stat().st_blocks * 512
+        """Return the disk space of each blob; each is measured once."""
+        known, sizes = self._allocated, {}
+        for digest in (PREFIX + name for name in os.listdir(self._blobs)):  # noqa: PTH208 - thousands
+            sizes[digest] = known.get(digest) or measure_allocated(self.path(Digest(digest)))
+        self._allocated = sizes
         return sizes
 
     def clean_ingest(self) -> None:

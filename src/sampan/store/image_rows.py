@@ -8,7 +8,7 @@ ones are kept in memory.
 
 import json
 import threading
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 
 from sampan.errors import NotFound
 from sampan.oci import image_config
@@ -24,7 +24,6 @@ from sampan.store.tops import FORGET_UNNAMED
 
 Images = list[Image]  # the store has a method named list
 RECLAIM = "UPDATE images SET tagged_ns = max(tagged_ns, ?) WHERE id = ?"
-_MOST_SPECS = 2048
 
 
 class NoSuchImage(NotFound):
@@ -40,6 +39,7 @@ class ImageRows:
         self._database = database
         self._content = content
         self._specs: dict[Digest, ImageSpec] = {}
+        self._most_specs = 2048  # or more, so that two long lists don't push each other out
         self._specs_lock = threading.Lock()
 
     def add(
@@ -99,8 +99,9 @@ class ImageRows:
         """Return all images, newest first."""
         return self._select("ORDER BY created_ns DESC, id", ())
 
-    def get_many(self, identifiers: Iterable[str]) -> Images:
+    def get_many(self, identifiers: Collection[str]) -> Images:
         """Return those of the images that exist, newest first."""
+        self._most_specs = max(self._most_specs, 2 * len(identifiers))
         rest = "WHERE id IN (SELECT value FROM json_each(?)) ORDER BY created_ns DESC, id"
         return self._select(rest, (json.dumps([*identifiers]),))
 
@@ -197,6 +198,6 @@ class ImageRows:
 
     def _remember(self, identifier: Digest, spec: ImageSpec) -> ImageSpec:
         with self._specs_lock:
-            if len(self._specs) >= _MOST_SPECS:
+            if len(self._specs) >= self._most_specs:
                 del self._specs[next(iter(self._specs))]
             return self._specs.setdefault(identifier, spec)
