@@ -1,6 +1,7 @@
 # ruff: noqa: PTH208 - names are what is compared
 """Stages, layers and active snapshots, without mounting them."""
 
+import errno
 import os
 import shutil
 
@@ -159,3 +160,19 @@ def test_the_mount_of_a_broken_off_trial_goes_before_its_folder(store, tmp_path,
     assert ended == [(left, True)]
     assert not left.exists()
     assert not other.exists()
+
+
+def test_a_commit_learns_of_a_failure_of_the_sync_in_the_background(snapshotter, monkeypatch):
+    def fail_once(_descriptor):
+        monkeypatch.undo()
+        raise OSError(errno.EIO, "lost")
+
+    monkeypatch.setattr("sampan.store.snapshots.syncfs", fail_once)
+    stage, name = snapshotter.stage(), sha256_of(b"layer")
+    for _ in range(3):
+        snapshotter.note_written(1 << 30)
+        snapshotter._early.exception()  # waits
+    with pytest.raises(OSError, match="lost"):
+        snapshotter.commit_stage(stage, name, None)
+    assert not snapshotter.exists(name)
+    snapshotter.commit_stage(stage, name, None)

@@ -10,6 +10,7 @@ may lead elsewhere by now are closed between two members (`trim`), as one may st
 import errno
 import os
 import stat
+import threading
 from collections import OrderedDict
 from pathlib import Path
 
@@ -20,6 +21,7 @@ from sampan.store.trees.members import OPAQUE_XATTR, DirectoryInTheWay, FileInTh
 _OPEN_DIRS = 64
 _DIR_FLAGS = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC
 _MAX_LINKS = 40
+_LARGE_BYTES = 8 << 20
 
 
 class Directories:
@@ -34,11 +36,14 @@ class Directories:
         self._root_fd = os.open(root, _DIR_FLAGS & ~os.O_NOFOLLOW)
         self._open: OrderedDict[Parts, int] = OrderedDict()
         self._retired: list[int] = []
+        self._freeing: threading.Thread | None = None
 
     def close(self) -> None:
         self.forget()
         self.trim()
         os.close(self._root_fd)
+        if self._freeing:
+            self._freeing.join()  # its descriptor keeps the tree from being unmounted
 
     def clear(self, parent: int, name: str) -> None:
         """Remove the file or tree with this name, to make room for a member."""
@@ -48,10 +53,23 @@ class Directories:
                 raise DirectoryInTheWay(name)
             remove_tree(name, dir_fd=parent)
             self.forget()
+        elif found.st_size >= _LARGE_BYTES and _has_room(parent, found.st_size):
+            self._unlink_large(parent, name)
         else:
             os.unlink(name, dir_fd=parent)
             if stat.S_ISLNK(found.st_mode):
                 self.forget()
+
+    def _unlink_large(self, parent: int, name: str) -> None:
+        """Unlink a file, and let a thread free its blocks: that may wait for the disk."""
+        if self._freeing:
+            self._freeing.join()
+        held = os.open(name, os.O_PATH | os.O_NOFOLLOW | os.O_CLOEXEC, dir_fd=parent)
+        try:
+            os.unlink(name, dir_fd=parent)
+        finally:
+            self._freeing = threading.Thread(target=os.close, args=(held,), name="free")
+            self._freeing.start()
 
     def make(self, parent: int, name: str) -> None:
         """Ensure that a directory (no link to one) has the name."""
@@ -146,6 +164,11 @@ class Directories:
             os.close(self._retired.pop())
         while len(self._open) > _OPEN_DIRS:
             os.close(self._open.popitem(last=False)[1])
+
+
+def _has_room(folder: int, size_bytes: int) -> bool:
+    disk = os.fstatvfs(folder)
+    return disk.f_bavail * disk.f_frsize > 2 * size_bytes
 
 
 def _is_link(parent: int, name: str) -> bool:

@@ -1,11 +1,13 @@
 import gzip
 import hashlib
 import io
+import os
+from pathlib import Path
 
 import pytest
 
 from sampan.errors import DataLoss, InvalidArgument
-from sampan.store.trees.apply import extract
+from sampan.store.trees.apply import extract, plain_extract
 from tarballs import make_tar
 
 
@@ -37,3 +39,15 @@ def test_garbage_is_refused(tmp_path):
 def test_an_empty_layer_is_a_layer(tmp_path):
     found = extract(io.BytesIO(bytes(1024)), tmp_path)
     assert found.inodes == 0
+
+
+def test_large_files_are_replaced_and_let_go_before_the_end(tmp_path):
+    for name in "ab":
+        (tmp_path / name).touch()
+        os.truncate(tmp_path / name, 9 << 20)
+    os.link(tmp_path / "a", tmp_path / "twin")
+    before = len(list(Path("/proc/self/fd").iterdir()))
+    plain_extract(io.BytesIO(make_tar({"a": b"1", "b": b"2"})), tmp_path)
+    assert len(list(Path("/proc/self/fd").iterdir())) <= before
+    sizes = {one.name: one.stat().st_size for one in tmp_path.iterdir()}
+    assert sizes == {"a": 1, "b": 1, "twin": 9 << 20}
