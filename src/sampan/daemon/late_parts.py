@@ -55,6 +55,7 @@ from sampan.server.routers.trash import make_trash_routes
 from sampan.server.routers.unsupported import make_refusals
 from sampan.server.routers.volumes import make_copy_routes, make_volume_routes
 from sampan.server.routes import EngineRoute, answer, refresh_before, with_body
+from sampan.volumes.places import BINDS
 
 
 class LateEngineParts(Struct, frozen=True):
@@ -230,6 +231,7 @@ def _make_disk_usage(
         volumes=parts.volumes,
         cache=builds.cache,
         spared=images.pruner.spared,
+        binds=core.instance.volumes / BINDS,
         sweeper=images.sweeper,
     )
 

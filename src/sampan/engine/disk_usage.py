@@ -13,6 +13,7 @@ rollback needs counts as having a container, since no prune reclaims it.
 from collections import Counter
 from collections.abc import Iterable
 from contextlib import suppress
+from pathlib import Path
 
 import msgspec
 
@@ -40,11 +41,12 @@ class DiskUsages(StoreUser, kw_only=True):
     cache: BuildCacheUse
     spared: SparedImages
     sweeper: TrashSweeper
+    binds: Path  # the folder of bind mounts' snapshots
 
     async def usage(self, kinds: frozenset[str]) -> DiskUsage:
         """Measure the requested kinds of objects; the lists of other kinds stay None."""
         images = containers = volumes = cache = None
-        size_bytes = 0
+        size_bytes = binds_bytes = 0
         if "image" in kinds:
             sizes = await self.workers.run(self._measure_parts)
             size_bytes = max(sum(sizes.values()) - self.sweeper.trash.count_image_bytes(), 0)
@@ -56,9 +58,11 @@ class DiskUsages(StoreUser, kw_only=True):
             containers = await self.workers.run(self._fill_container_rows, found)
         if "volume" in kinds:
             volumes = list(await self.volumes.usage())
+            binds_bytes = await self.workers.run(measure_allocated, self.binds, below_only=True)
         if "build-cache" in kinds:
             cache = await self._list_cache_rows()
         return DiskUsage(
+            BindSnapshotsSize=binds_bytes,
             LayersSize=size_bytes,
             Images=images,
             Containers=containers,

@@ -30,7 +30,7 @@ from sampan.volumes.store import VolumeStore
 COPIED_BYTES, COPIED_FILES = 1_000_000_000, 200_000  # at most, unless a snapshot is asked for
 NO_ROOM = "the disk has no room for it"
 _TICK_NS = 2 * gotime.NANOS  # the coarsest times of files
-_BINDS = ".binds"  # no volume can be called so
+BINDS = ".binds"  # no volume can be called so
 _NO_DATA = ("/dev", "/proc", "/run", "/sys")
 _OF_HOST = {"/", "/etc", "/home", "/root", "/tmp", "/usr", "/var", "/var/log", "/var/tmp"}  # noqa: S108
 _COMPARED = attrgetter("st_mode", "st_uid", "st_gid", "st_mtime_ns")
@@ -48,7 +48,7 @@ class DataPlace(Struct, frozen=True):
     @property
     def snapshots(self) -> VolumeSnapshots:
         key = hashlib.sha256(bytes(self.path)).hexdigest()
-        home = self.path if self.is_volume else self.store.mountpoint(f"{_BINDS}/{key}")
+        home = self.path if self.is_volume else self.store.mountpoint(f"{BINDS}/{key}")
         return VolumeSnapshots(LocalVolume(self.name, "local", home, 0))
 
     def overlaps(self, path: Path) -> bool:
@@ -144,7 +144,7 @@ def find_place(store: VolumeStore, volume_name: str, source: str) -> DataPlace |
 
 def expire_snapshots(store: VolumeStore) -> None:
     """Delete the updates' snapshots of all volumes and bind mounts whose time is up."""
-    binds = store.mountpoint(_BINDS).parent.glob("*")
+    binds = store.mountpoint(BINDS).parent.glob("*")
     for volume in (*store.list(), *(LocalVolume("", "local", one / DATA, 0) for one in binds)):
         VolumeSnapshots(volume).expire(store.name_scratch())
 

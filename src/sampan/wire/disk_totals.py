@@ -36,6 +36,7 @@ def compute_totals(usage: Plain, *, verbose: bool) -> Plain:
         active = [one for one in volumes if (one.get("UsageData") or {}).get("RefCount", 0) > 0]
         size = sum(map(_read_volume_size, volumes))
         left = size - sum(map(_read_volume_size, active))
+        size += usage.get("BindSnapshotsSize", 0)
         found["VolumeUsage"] = _make_total(volumes, len(active), size, left, verbose)
     if usage["BuildCache"] is not None:
         records = usage["BuildCache"]

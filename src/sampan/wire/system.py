@@ -183,6 +183,8 @@ class BuildCacheRecord(Wire, frozen=True, kw_only=True):
 class DiskUsage(Wire, frozen=True, kw_only=True):
     """GET /system/df; the entries are those of the four lists, with sizes filled in."""
 
+    OMITEMPTY = frozenset({"BindSnapshotsSize"})
+    BindSnapshotsSize: int = 0  # ours: the snapshots that updates took of bind mounts
     LayersSize: int = 0
     Images: list[Any] | None = None
     Containers: list[Any] | None = None

@@ -10,6 +10,7 @@ from integration.engine.scenes import SLEEPER, refuse, write_project
 from integration.harness import BUSYBOX, Engine
 from integration.killing import check_whole, wait_until
 from integration.small_disk import MIB, engine_on_small_disk
+from sampan.volumes.places import BINDS
 
 
 def list_trash(engine):
@@ -148,6 +149,11 @@ def test_df_counts_the_snapshots_of_a_volume(engine):
     make_volume(engine, "data", MIB)
     engine.sampan("volume", "snapshot", "data")
     assert engine.call("GET", "/system/df")["Volumes"][0]["UsageData"]["Size"] >= 2 * MIB
+    binds = engine.home / "data/volumes" / BINDS  # as an update leaves it
+    shutil.copytree(engine.home / "data/volumes/data/_snapshots", binds / "hash/_snapshots")
+    assert 3 * MIB < engine.call("GET", "/v1.52/system/df")["VolumeUsage"]["TotalSize"] < 4 * MIB
+    assert engine.sampan("system", "df", "--format", "{{.Size}}").stdout.split()[2][:3] == "3.1"
+    shutil.rmtree(binds)
 
 
 def test_the_trash_keeps_ages_and_order_when_the_clock_is_wrong():

@@ -58,7 +58,7 @@ def _make_volumes_row(usage: Usage) -> list[str]:
     found = usage.get("Volumes") or []
     sizes = [(item.get("UsageData") or {}).get("Size", 0) for item in found]
     counts = [(item.get("UsageData") or {}).get("RefCount", 0) for item in found]
-    total = sum(size for size in sizes if size > 0)
+    total = sum(size for size in sizes if size > 0) + usage.get("BindSnapshotsSize", 0)
     free = sum(size for size, count in zip(sizes, counts, strict=True) if count == 0 and size > 0)
     active = sum(1 for count in counts if count > 0)
     return _make_row("Local Volumes", len(found), active, total, _format_reclaimable(free, total))
