@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from sampan.engine.containers.record import HEALTH_HEALTHY, Container
 from sampan.lib.go.gotime import NANOS
-from sampan.lib.labels import TASK_LABEL
+from sampan.lib.labels import HEALTH_ON_FAILURE, TASK_LABEL
 from sampan.recorder import facts
 from sampan.recorder.facts import ENDINGS, Problem
 from sampan.recorder.narrator import FactEntry
@@ -102,6 +102,8 @@ class Problems:
             return replace(ending, Detail=f"{old}, after {calm} without a fault")
         if problem.ending:
             return problem.ending
+        if members and all(_is_stopped(one, fault) for one in members):  # a killed daemon lost that
+            return replace(ending, Kind=facts.STOPPED, What="was found stopped")
         is_task = any(TASK_LABEL in one.own_labels for one in members)
         if swarm is None and (is_task or fault.Kind == facts.SWARM_FAULT):
             return replace(ending, What="was left to the swarm's leader", Detail=", another node")
@@ -118,6 +120,13 @@ class Problems:
 
 def _is_reported(problem: Problem) -> bool:
     return problem.fault.Kind == facts.FAILED
+
+
+def _is_stopped(container: Container, fault: RecordedFact) -> bool:
+    """Tell whether a user has stopped a container, and not an update or its health check."""
+    is_reaction = container.own_labels.get(HEALTH_ON_FAILURE) == "stop"
+    is_ours = is_reaction or container.succession or fault.Kind == facts.UPDATE_FAILED
+    return container.state.manually_stopped and not is_ours
 
 
 def _is_unwell(container: Container, since_s: float) -> bool:

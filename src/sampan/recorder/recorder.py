@@ -125,13 +125,12 @@ class Recorder(ContainerVerb, kw_only=True, dict=True):
     async def _work(self, *, looks: bool) -> None:
         async with self._writing:
             await self._take_notes()
+            await self._write()  # messages are made from the file
             ends = await self._look() if looks else []
             news = self.problems.announce_due(time.monotonic())
             for end in ends + self.problems.end_reported():
                 news.append(replace(end, Time=end.Time or time.time()))
                 self.journal.add(FactEntry(news[-1]))
-            if news:  # their stories are read from the file
-                await self._write()
             for fact in news:
                 await self._alert(fact)
             await self._write()

@@ -44,6 +44,16 @@ def test_a_running_replica_does_not_make_up_for_a_dead_one():
     assert [problems.review([RUNS, DEAD], None, now_s) for now_s in (10, 1000)] == [[], []]
 
 
+@pytest.mark.parametrize(("reaction", "ends"), [("none", ["was found stopped"]), ("stop", [])])
+def test_a_stop_whose_record_was_lost_ends_the_problem_if_a_user_made_it(reaction, ends):
+    state = RunState(exit_code=1, started_ns=1, manually_stopped=True)
+    stopped = container(state=state, Labels={"org.sampan.health-on-failure": reaction})
+    problems = make_problems("unhealthy")
+    problems.announce_due(5)
+    assert problems.review([stopped], None, 10) == []
+    assert [one.What for one in problems.review([stopped], None, 70)] == ends
+
+
 def test_the_gap_of_a_recreation_is_no_removal():
     problems = make_problems("exited", "removed")
     problems.announce_due(5)
