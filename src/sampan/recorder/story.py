@@ -158,12 +158,12 @@ class Stories(Collaborator):
         if headline.Command and not headline.Command.startswith("sampan why "):
             yield Advice("See", headline.Command)
         project, _, service = subject.rpartition("/")
-        updates = [one.Time for one in told if one.Kind == facts.UPDATED]
-        if updates and members and updates[-1] <= headline.Time:
+        updates = [one for one in told if one.Kind in {facts.UPDATED, facts.UPDATE_FAILED}]
+        if members and updates and _is_blamed(updates[-1], headline):
             changes = self.histories.list_changes(name_history(members[0]))
-            if changes and 0 <= updates[-1] - changes[-1].Time < 3600:  # so it is that update
+            if changes and 0 <= updates[-1].Time - changes[-1].Time < 3600:  # so it is that update
                 words = ("compose -p", project, "rollback") if project else ("updates rollback",)
-                yield Advice("Undo the last update", make_command(*words, service))
+                yield Advice("Undo the update", make_command(*words, service))
         if len(members) == 1 and not members[0].state.running and story.Now:
             yield Advice("Start it again", make_command("start", members[0].name))
         if not members and self.trash.find(last := told[-1].ContainerId):
@@ -204,6 +204,12 @@ def choose_headline(told: Sequence[RecordedFact], oldest_s: float) -> RecordedFa
     if fault and done and (fault.Time < oldest_s or (is_recovered and done.Kind in ENDINGS)):
         return done
     return fault or done or (told[-1] if told else None)
+
+
+def _is_blamed(update: RecordedFact, headline: RecordedFact) -> bool:
+    """Tell whether an update took place, and is the headline or came in the day before a fault."""
+    first_s = headline.Since - DAY_S if headline.Since else headline.Time
+    return update.Kind == facts.UPDATED and first_s <= update.Time <= headline.Time
 
 
 def _is_sequel(done: RecordedFact | None, fact: RecordedFact) -> bool:

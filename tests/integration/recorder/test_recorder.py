@@ -41,7 +41,8 @@ def read_problems(engine):
 def test_each_fault_gives_one_alert_and_ordinary_work_none(night):
     slow = {nights.failed_backup, nights.backup_and_test, nights.full_disk, nights.broken_migration}
     plan = [one for one in nights.FAULTS + nights.WORKS if one not in slow]
-    assert nights.live_through(night, plan, random.Random(1)).faults == []
+    faults = nights.live_through(night, plan, random.Random(1)).faults
+    assert not faults, "\n".join(faults)
 
 
 def test_status_and_why_tell_of_a_crash_after_an_update(night, engine):
@@ -69,6 +70,10 @@ def test_status_and_why_tell_of_a_crash_after_an_update(night, engine):
     engine.sampan("compose", "-p", "shop", "rollback", "web")
     assert "recovered" in night.inbox.await_one("shop/web", "resolved")["text"]
     assert "was in a crash loop" in engine.sampan("status").stdout
+    night.compose("shop", "1.6.0", "exit 4", "up", "-d", "--rolling", check=False)
+    told = engine.sampan("why", "shop/web").stdout
+    assert "failed to update from 1.4.1 to 1.6.0" in told
+    assert "rollback" not in told  # which would undo the good change before
 
 
 def test_events_outlive_the_daemon_with_their_causes_and_without_probes(engine):
