@@ -254,7 +254,7 @@ class Execs(ContainerVerb, kw_only=True):
         finally:
             if session is not None:
                 await session.aclose()
-            elif this is not None and starting is not None and not starting.done():
+            elif this and starting and not (starting.done() and starting.exception()):
                 self.background.spawn(_end_late(this, starting), what=f"end of probe {this.id}")
         return this.exit_code or 0, bytes(kept)
 

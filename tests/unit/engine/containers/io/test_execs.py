@@ -1,7 +1,8 @@
 import asyncio
+import gc
 import os
 from functools import partial
-from unittest.mock import AsyncMock
+from unittest.mock import AsyncMock, patch
 
 import pytest
 from msgspec.structs import replace
@@ -163,6 +164,19 @@ async def test_a_probe_whose_time_is_over_before_it_runs_is_ended_then(
         await execs.run(one, ("curl",), limit_s=0.05, keep_bytes=4096)
     task.go.set()
     assert await asyncio.wait_for(ended, 10) == 9
+
+
+async def test_a_probe_that_fails_as_its_run_ends_leaves_no_unread_error(execs, one, caplog):
+    async def start(*_):
+        probe.cancel()
+        raise Conflict("not running")
+
+    with patch.object(Execs, "start", start):
+        probe = asyncio.create_task(execs.run(one, ("curl",), limit_s=1, keep_bytes=1))
+        await asyncio.wait([probe])
+    probe = None
+    gc.collect()
+    assert "never retrieved" not in caplog.text
 
 
 async def test_an_exec_runs_once(execs, one, task):
