@@ -73,7 +73,7 @@ async def _read_present(
 ) -> ShownLog:
     some = containers[:_MOST_REPLICAS]
     tail = _SEARCHED_LINES // len(some) if sought else _SHOWN_LINES
-    notes = [f"The search read the last {tail:,} lines of each container."] if sought else []
+    notes = [f"The search read {tail:,} lines back, and those kept of ended runs."] * bool(sought)
     if len(some) < len(containers):
         notes.append(f"These are the lines of {len(some)} of its {len(containers)} containers.")
 

@@ -16,7 +16,7 @@ from sampan.wire.swarm_views import NodeView, ServiceView
 from sampan.wire.system import Info
 
 _PAGE_ROWS = 60
-_FEW_SUBJECTS = 100  # more get coarser charts, which the engine sums up in a sixth of the time
+_FEW_SUBJECTS = 100  # more get coarser charts, which the engine sums up from hours
 _YOUNG_S = 2 * 3600  # a shorter history is drawn over an hour
 _ORDERS = {"processor": "Cpu", "memory": "Memory"}
 _NO_SERVICE = re.compile(r"[^/]* [^/]*|sampan-restore-test-.*")  # "the backup", and its copies
@@ -25,21 +25,20 @@ _NO_SERVICE = re.compile(r"[^/]* [^/]*|sampan-restore-test-.*")  # "the backup",
 async def show_overview(
     disk: DiskMeter, engine: EngineReader, query: Mapping[str, str]
 ) -> dict[str, object]:
-    subjects, status, host, newest = await asyncio.gather(
-        engine.read("/sampan/subjects", list[SubjectView]),
-        engine.read("/sampan/status", EngineStatus),
-        engine.read("/info", Info),
-        attempt(engine.read("/sampan/load", LoadReport, since="2m", points=1)),
+    subjects, host = await asyncio.gather(
+        engine.read("/sampan/subjects", list[SubjectView]), engine.read("/info", Info)
     )
-    latest = {name: points[-1] for name, points in _index(newest).items()}
-    rows = [make_row(one, latest.get(one.Name)) for one in subjects if one.Containers]
     is_young = all(one.First > time.time() - _YOUNG_S for one in subjects if one.First)
     span, keep_s = ("1h", 60) if is_young else ("24h", 300)
-    points = 48 if len(rows) <= _FEW_SUBJECTS else 24
-    history, swarm = await asyncio.gather(
+    points = 48 if sum(bool(one.Containers) for one in subjects) <= _FEW_SUBJECTS else 12
+    status, newest, history, swarm = await asyncio.gather(
+        engine.read("/sampan/status", EngineStatus),
+        attempt(engine.read("/sampan/load", LoadReport, since="2m", points=1)),
         attempt(engine.read("/sampan/load", LoadReport, keep_s=keep_s, since=span, points=points)),
         attempt(_read_swarm(engine) if host.Swarm.ControlAvailable else asyncio.sleep(0)),
     )
+    latest = {name: found[-1] for name, found in _index(newest).items()}
+    rows = [make_row(one, latest.get(one.Name)) for one in subjects if one.Containers]
     disk.begin_if_due()
     troubled, words = {one.Subject for one in status.Problems}, query.get("q", "").casefold()
     texts = (" ".join(chain([row.subject], row.domains, *row.images)) for row in rows)
