@@ -153,13 +153,14 @@ def test_a_copy_that_cannot_fit_is_refused_at_once(engine, disk):
 
 
 def test_an_update_that_fills_the_disk_is_undone(engine, disk, tmp_path):
-    def bring_up(script):
+    def bring_up(script, **more):
         service = {"image": BUSYBOX, "command": ["sh", "-c", script], "volumes": ["/v"]}
-        service |= {"stop_signal": "KILL", "x-sampan": {"update": {"monitor": "60s"}}}
+        service |= {"stop_signal": "KILL", "x-sampan": {"update": {"monitor": "100ms"}}, **more}
         return engine.sampan(*write_project(tmp_path, {"a": service}), "up", "-d", check=False)
 
     bring_up("sleep 600")
-    assert "was undone" in bring_up("cat /dev/zero > /big").stderr
+    said = bring_up("cat /dev/zero > /big", healthcheck={"test": "false"}).stderr
+    assert "was undone: the new container exited with status 1" in said
     shown = engine.docker("ps", "-a", "--no-trunc", "--format", "{{.State}} {{.Command}}")
     assert shown.stdout == "running \"sh -c 'sleep 600'\"\n"
     engine.sampan("rm", "-fv", "p-a-1")
