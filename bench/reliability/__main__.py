@@ -6,6 +6,7 @@ import os
 import subprocess
 import sys
 import time
+from pathlib import Path
 
 from bench.reliability.full_disk import fills
 from bench.reliability.history import measure_history
@@ -22,6 +23,7 @@ from bench.reliability.stalled_engine import stall_engine
 from bench.reliability.stalled_hub import stall_hub
 from bench.reliability.undo import kill_undoing
 from bench.reliability.updates import soak_updates
+from bench.reliability.year.machine import live_years, replay
 from sampan.linux import libc
 
 ROUNDS = {
@@ -41,6 +43,11 @@ ROUNDS = {
     "update-kills": lambda asked: soak_proxied_kills(asked.update_kills, asked.seed),
     "update-streams": lambda asked: soak_updates(asked.updates),
     "migrations": lambda asked: soak_migrations(asked.update_kills, asked.seed),
+    "year": lambda asked: (
+        replay(asked.replay.read_text(), asked.commit)
+        if asked.replay
+        else live_years(asked.steps, asked.seed, asked.commit)
+    ),
 }
 
 parser = argparse.ArgumentParser(prog="scripts/reliability", description=__doc__)
@@ -62,6 +69,9 @@ parser.add_argument("--stalled", type=int, default=1000, help="clients of each k
 parser.add_argument("--kind", action="append", default=[], help="only stalls with this word")
 parser.add_argument("--updates", type=int, default=20, help="rolling ones, under load")
 parser.add_argument("--update-kills", type=int, default=30, help="of the daemon, in updates")
+parser.add_argument("--steps", type=int, default=300, help="of the owner and the night, for `year`")
+parser.add_argument("--replay", type=Path, help="a file with the steps that `year` takes")
+parser.add_argument("--commit", default="", help="for `year` to run on, in place of these files")
 parser.add_argument("--seed", type=int, default=1, help="of the random moments")
 parser.add_argument("--report", action="store_true", help="begin with machine and command")
 options = parser.parse_args()

@@ -69,6 +69,9 @@ class Server(Engine):
 
     def destroy(self):
         self.shut()
+        self.dismantle()
+
+    def dismantle(self):
         close_sockets()
         namespaces.remove_netns(self.visitor.path)
         self.ending.close()
