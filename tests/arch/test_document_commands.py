@@ -13,11 +13,11 @@ import pytest
 from arch.test_documents import DOCUMENTS, ROOT
 from sampan.cli import main as cli
 from sampan.cli.commands.compose import main as compose
-from sampan.cli.flags import FlagError, parse
 from sampan.daemon.configuration.flags import parse_arguments as parse_daemon
 from sampan.errors import SampanError
 from sampan.hub import config as hub
 from sampan.hub.commands import accounts, audit, copies, gc, logins, tag_rules
+from sampan.lib.text.flags import FlagError, parse
 
 PROGRAMS = {"sampan", "docker"}
 BEFORE = {"do", "then", "else", "if", "while", "!", "yes", "sudo", "xargs", "-r"}

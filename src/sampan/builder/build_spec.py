@@ -13,6 +13,7 @@ from sampan.builder.dockerfile.stages import Dockerfile
 from sampan.builder.named_contexts import Named
 from sampan.builder.secrets import ClientSecrets
 from sampan.errors import InvalidArgument
+from sampan.lib.units import NANOS
 from sampan.oci.platform import Platform
 from sampan.store.snapshots import SnapshotKey
 from sampan.wire.containers import HostSettings
@@ -51,7 +52,6 @@ class BuildSpec(Struct, frozen=True, kw_only=True):
 
 
 EPOCH_ARGUMENT = "SOURCE_DATE_EPOCH"
-_NANOS = 1_000_000_000
 _LIMIT_S = 253_402_300_799  # the end of the year 9999
 
 
@@ -67,4 +67,4 @@ def parse_epoch_ns(build_args: Mapping[str, str | None]) -> int | None:
         return None
     if not (text.isascii() and text.isdecimal()) or int(text[:20]) > _LIMIT_S:
         raise BadEpoch(text)
-    return int(text) * _NANOS
+    return int(text) * NANOS

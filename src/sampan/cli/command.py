@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
     from sampan.cli.context import Context
-    from sampan.cli.flags import Flag, Flags
+    from sampan.lib.text.flags import Flag, Flags
 
 __all__ = ["PROGRAM", "Command", "Exit", "check_terminal"]
 _BY_USAGE = -1

@@ -38,7 +38,8 @@ def format_size(size_bytes: float) -> str:
 
 def parse_seconds(moment: str) -> float:
     """Return the Unix seconds of an RFC 3339 time, or 0 if the text is no time."""
-    from sampan.lib.go.gotime import NANOS, parse_ns
+    from sampan.lib.go.gotime import parse_ns
+    from sampan.lib.units import NANOS
 
     try:
         return parse_ns(moment) / NANOS

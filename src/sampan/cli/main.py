@@ -17,9 +17,9 @@ import sys
 from sampan.cli.command import PROGRAM, Exit
 from sampan.cli.config import get_config_directory
 from sampan.cli.context import Context
-from sampan.cli.flags import Flag, FlagError, Flags, parse
 from sampan.cli.verbs import ALIASES, GROUPS, MOST_WORDS, find_row, read_row
 from sampan.errors import SampanError
+from sampan.lib.text.flags import Flag, FlagError, Flags, parse
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:

@@ -12,7 +12,7 @@ from _collections_abc import Callable, Iterable, Mapping, Sequence
 
 from sampan.cli.command import Exit
 from sampan.cli.context import Context
-from sampan.cli.flags import Flags
+from sampan.lib.text.flags import Flags
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:

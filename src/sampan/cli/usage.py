@@ -6,7 +6,6 @@ For Docker's commands that Sampan doesn't have, the complaint says so instead of
 import sys
 
 from sampan.cli.command import PROGRAM, Command
-from sampan.cli.flags import Flag
 from sampan.cli.hints import Iterable, Sequence
 from sampan.cli.verbs import (
     ALIASES,
@@ -17,6 +16,7 @@ from sampan.cli.verbs import (
     list_summaries,
     read_row,
 )
+from sampan.lib.text.flags import Flag
 from sampan.lib.text.optionlines import format_option, lay_out_options
 
 COMMON = "run exec ps build pull push images login logout version info"

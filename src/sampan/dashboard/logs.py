@@ -11,7 +11,8 @@ from msgspec import Struct
 from sampan.client.exchange import Response
 from sampan.dashboard.engine import EngineReader, attempt
 from sampan.errors import SampanError
-from sampan.lib.go.gotime import NANOS, parse_ns
+from sampan.lib.go.gotime import parse_ns
+from sampan.lib.units import NANOS
 from sampan.wire.recorder.records import RecordedFact, RunLine
 from sampan.wire.recorder.subjects import SubjectContainer
 from sampan.wire.stdcopy import Demultiplexer

@@ -25,6 +25,7 @@ from sampan.lib.concurrency.workers import Workers
 from sampan.lib.go import gotime
 from sampan.lib.ids import random_id
 from sampan.lib.structs import Collaborator
+from sampan.lib.units import NANOS
 from sampan.volumes.drivers import DRIVERS
 from sampan.volumes.model import LocalVolume, NoSuchVolume, check_name
 from sampan.volumes.store import VolumeSettings, VolumeStore
@@ -202,7 +203,7 @@ class Volumes(Collaborator, kw_only=True):
 
 def view(volume: LocalVolume, usage: VolumeUsage | None = None) -> VolumeView:
     return VolumeView(
-        CreatedAt=gotime.format_ns(volume.created_ns // gotime.NANOS * gotime.NANOS),
+        CreatedAt=gotime.format_ns(volume.created_ns // NANOS * NANOS),
         Driver=volume.driver,
         Labels=dict(volume.labels) or None,
         Mountpoint=str(volume.mountpoint),

@@ -14,7 +14,7 @@ from zoneinfo import ZoneInfo
 from msgspec import Struct
 
 from sampan.errors import InvalidArgument
-from sampan.lib.concurrency.clock import NANOS
+from sampan.lib.units import NANOS
 
 MINUTE_S = 60
 ALL_HOURS = frozenset(range(24))

@@ -14,6 +14,7 @@ from pathlib import Path
 
 from sampan.lib.go import gotime
 from sampan.lib.release import RELEASE
+from sampan.lib.units import NANOS
 
 UNKNOWN = "unknown"
 SHORT = 7  # as git and Docker show commits
@@ -44,7 +45,7 @@ def read_build_time(package: Path = _PACKAGE) -> str:
         seconds = int((package / "__init__.py").stat().st_mtime)
     except OSError:
         return ""
-    return gotime.format_ns(seconds * gotime.NANOS)
+    return gotime.format_ns(seconds * NANOS)
 
 
 def read_stamp(package: Path = _PACKAGE) -> tuple[int, int]:

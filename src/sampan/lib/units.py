@@ -1,5 +1,6 @@
 """Sizes as people write and Docker prints them."""
 
+NANOS = 1_000_000_000  # in a second
 _BINARY = {"": 1, "b": 1, "k": 1 << 10, "m": 1 << 20, "g": 1 << 30, "t": 1 << 40, "p": 1 << 50}
 
 

@@ -13,7 +13,8 @@ from pathlib import Path
 import msgspec
 
 from sampan.lib.go import gotime
-from sampan.lib.go.gotime import NANOS, parse_ns
+from sampan.lib.go.gotime import parse_ns
+from sampan.lib.units import NANOS
 
 PIECE_BYTES = 16384  # of a longer line are several records; each may be 3 bytes short of this
 

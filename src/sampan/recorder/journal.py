@@ -16,8 +16,9 @@ from sampan.engine.causes import HEALTH_CHECK
 from sampan.engine.containers.record import Container
 from sampan.engine.events import EngineEvent, EventNote
 from sampan.errors import Unavailable
-from sampan.lib.go.gotime import NANOS, now_ns
+from sampan.lib.go.gotime import now_ns
 from sampan.lib.log import fields
+from sampan.lib.units import NANOS
 from sampan.recorder import trimming
 from sampan.recorder.alerts import is_message_key
 from sampan.recorder.delivery import AlertMessage

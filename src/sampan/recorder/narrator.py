@@ -13,9 +13,9 @@ from msgspec import Struct
 from sampan.engine.causes import HEALTH_CHECK, RESTART_POLICY, SHUTDOWN
 from sampan.engine.containers.record import HEALTH_UNHEALTHY, RETIRED, Container
 from sampan.engine.events import EngineEvent, EventNote, RunEnd
-from sampan.lib.go.gotime import NANOS
 from sampan.lib.ids import short
 from sampan.lib.labels import ALERTS, BACKUP_TRIAL
+from sampan.lib.units import NANOS
 from sampan.logs.jsonfile import JsonLogRecord
 from sampan.recorder import facts
 from sampan.recorder.facts import JOB_LABEL, clean, find_subject, make_command

@@ -12,8 +12,8 @@ from collections.abc import Mapping, Sequence
 from msgspec.structs import replace
 
 from sampan.engine.containers.record import HEALTH_HEALTHY, Container
-from sampan.lib.go.gotime import NANOS
 from sampan.lib.labels import HEALTH_ON_FAILURE, TASK_LABEL
+from sampan.lib.units import NANOS
 from sampan.recorder import facts
 from sampan.recorder.facts import ENDINGS, Problem
 from sampan.recorder.narrator import FactEntry

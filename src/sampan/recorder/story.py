@@ -19,9 +19,10 @@ from sampan.engine.containers.views.parts import format_status
 from sampan.engine.replacement.history import ProjectHistories, name_history
 from sampan.engine.trash.store import Trash
 from sampan.errors import InvalidArgument, NotFound, Unavailable
-from sampan.lib.go.gotime import NANOS, now_ns
+from sampan.lib.go.gotime import now_ns
 from sampan.lib.ids import short
 from sampan.lib.structs import Collaborator
+from sampan.lib.units import NANOS
 from sampan.recorder import facts
 from sampan.recorder.delivery import AlertMessage
 from sampan.recorder.facts import ENDINGS, Problem, add_text, clean, find_subject, make_command

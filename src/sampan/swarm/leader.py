@@ -23,8 +23,8 @@ from typing import Protocol
 from msgspec import Struct
 
 from sampan.errors import SampanError
-from sampan.lib.concurrency.clock import NANOS
 from sampan.lib.log import fields
+from sampan.lib.units import NANOS
 from sampan.swarm.etcd.client import EtcdRefused, EtcdSilent
 from sampan.swarm.etcd.members import EtcdStatus, Roster
 from sampan.swarm.reconciler import Reconciler

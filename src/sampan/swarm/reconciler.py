@@ -24,8 +24,9 @@ from typing import Generic, TypeVar
 
 from sampan.errors import SampanError, Unavailable
 from sampan.lib import log
-from sampan.lib.concurrency.clock import LOOK_NS, NANOS, Clock
+from sampan.lib.concurrency.clock import LOOK_NS, Clock
 from sampan.lib.concurrency.tasks import tasks_beside
+from sampan.lib.units import NANOS
 from sampan.swarm.store.interface import (
     Change,
     ObjectMissing,

@@ -8,7 +8,7 @@ from sampan.client.api import Client
 from sampan.client.exchange import quote
 from sampan.errors import Internal
 from sampan.store.trees.tree_copy import Progress
-from sampan.takeover.inventory import ImageItem, find_object
+from sampan.takeover.inventory import ImageItem
 
 _LOADED_ID = re.compile(r"Loaded image ID: (sha256:[0-9a-f]{64})")
 _ID = re.compile(r"sha256:[0-9a-f]{64}")
@@ -85,7 +85,7 @@ def find_image(client: Client, image: ImageItem) -> str:
 
 def find_image_id(client: Client, name: str) -> str:
     """Return the id of the image with this name or id; "" if the engine has none."""
-    found = find_object(client, f"/images/{quote(name, '/:@')}/json")
+    found = client.find(f"/images/{quote(name, '/:@')}/json")
     return found["Id"] if found else ""
 
 

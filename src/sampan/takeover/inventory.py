@@ -51,14 +51,6 @@ class Inventory(msgspec.Struct, frozen=True, kw_only=True):
         return [one for one in self.containers if one["State"].get("Running")]
 
 
-def find_object(client: Client, path: str) -> Json | None:
-    """Return the engine's answer to GET `path`, or None if the object doesn't exist."""
-    with ignore_statuses(404):
-        found: Json = client.get(path)
-        return found
-    return None
-
-
 @contextmanager
 def ignore_statuses(*statuses: int) -> Iterator[None]:
     """Suppress the engine's errors that have one of these HTTP statuses."""
@@ -120,7 +112,7 @@ def _find_unlisted(
         if identifier in listed or explain_unmovable_container(one):
             continue
         listed.add(identifier)
-        if image := find_object(client, f"/images/{identifier}/json"):
+        if image := client.find(f"/images/{identifier}/json"):
             yield ImageItem(identifier, [], image["Size"])
         else:
             yield ImageItem(identifier, [], 0, one["Id"])

@@ -26,7 +26,6 @@ from sampan.takeover.images import ensure_tags, keep_image, load_image, name_ima
 from sampan.takeover.inventory import (
     Inventory,
     explain_unmovable_container,
-    find_object,
     has_own_folder,
     read_inventory,
 )
@@ -260,7 +259,7 @@ class MovingBack:
 
     def _retire_one(self, identifier: str, names: set[str]) -> None:
         """Stop Docker's old container for good, and rename it if `names` has its name."""
-        container = find_object(self._docker, f"/containers/{identifier}/json")
+        container = self._docker.find(f"/containers/{identifier}/json")
         if container is None:
             return
         name = name_container(container)

@@ -36,7 +36,6 @@ from sampan.takeover.inventory import (
     explain_unmovable_container,
     explain_unmovable_network,
     explain_unmovable_volume,
-    find_object,
     find_shift,
     has_own_folder,
 )
@@ -114,7 +113,7 @@ class Maker:
         name, done = volume["Name"], self._journal.data.volumes
         if done.get(name):
             return
-        if name not in done and find_object(self._client, f"/volumes/{quote(name)}"):
+        if name not in done and self._client.find(f"/volumes/{quote(name)}"):
             return  # not what was brought: it came here by itself
         done[name] = False  # first: a run that ends now must know it again
         self._journal.save()
@@ -148,7 +147,7 @@ class Maker:
                 self._try(f"network {network['Name']}", partial(self._make_network, network))
 
     def _make_network(self, network: Json) -> None:
-        if find_object(self._client, f"/networks/{quote(network['Name'])}") is None:
+        if self._client.find(f"/networks/{quote(network['Name'])}") is None:
             request = define_network(codec.convert(network, NetworkView))
             self._client.post("/networks/create", body=codec.to_plain(request))
             self._journal.data.networks.append(network["Name"])
@@ -163,7 +162,7 @@ class Maker:
 
     def _make_container(self, container: Json, name: str) -> None:
         if container["Id"] not in self._made:
-            if present := find_object(self._client, f"/containers/{quote(name)}/json"):
+            if present := self._client.find(f"/containers/{quote(name)}/json"):
                 if not is_leftover_copy(container, present):
                     raise SuccessorNameTaken
                 remove_container(self._client, present["Id"])

@@ -16,6 +16,7 @@ from sampan.lib.tar.reader import CHUNK, TarEntry, TarKind, TarReader
 from sampan.linux.idmap import IdMap
 from sampan.store.trees.entry_owners import to_machine
 from sampan.store.trees.extractor import Extractor
+from sampan.volumes.folders import walk_tree
 
 _DIRECTORY = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC
 _FILE = os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC
@@ -49,24 +50,15 @@ def _copy_attributes(source: Path, target: Path, ids: IdMap | None) -> None:
 def _walk(source: Path) -> Iterator[tuple[str, TarEntry]]:
     """Yield each file's path and entry, parents first; no recursion, as images nest deeply."""
     links: dict[tuple[int, int], str] = {}
-    pending = [""]
-    while pending:
-        folder = pending.pop()
-        with os.scandir(f"{source}/{folder}") as found:
-            names = [entry.name for entry in found]
-        for name in names:
-            inner = f"{folder}/{name}" if folder else name
-            entry = _entry(f"{source}/{inner}", inner, links)
-            if entry is None:
-                continue
-            yield f"{source}/{inner}", entry
-            if entry.kind is TarKind.DIRECTORY:
-                pending.append(inner)
+    for path, facts in walk_tree(source):
+        if path and (entry := _entry(f"{source}{path}", path[1:], facts, links)):
+            yield f"{source}{path}", entry
 
 
-def _entry(path: str, name: str, links: dict[tuple[int, int], str]) -> TarEntry | None:
+def _entry(
+    path: str, name: str, facts: os.stat_result, links: dict[tuple[int, int], str]
+) -> TarEntry | None:
     """Describe the file as the tar entry `name`, or None for a socket; `links` tracks inodes."""
-    facts = os.lstat(path)
     kind = find_kind(facts)
     if kind is None:
         return None

@@ -19,7 +19,7 @@ from msgspec import Struct
 
 from sampan.errors import NotFound
 from sampan.lib.go import gotime
-from sampan.lib.units import human_size
+from sampan.lib.units import NANOS, human_size
 from sampan.store.trees.tree_copy import Progress, TreeCopy
 from sampan.volumes.drivers import is_host_bind
 from sampan.volumes.folders import can_clone, remove_folder, sign_tree, sync_folder
@@ -29,7 +29,7 @@ from sampan.volumes.store import VolumeStore
 
 COPIED_BYTES, COPIED_FILES = 1_000_000_000, 200_000  # at most, unless a snapshot is asked for
 NO_ROOM = "the disk has no room for it"
-_TICK_NS = 2 * gotime.NANOS  # the coarsest times of files
+_TICK_NS = 2 * NANOS  # the coarsest times of files
 BINDS = ".binds"  # no volume can be called so
 _NO_DATA = ("/dev", "/proc", "/run", "/sys")
 _OF_HOST = {"/", "/etc", "/home", "/root", "/tmp", "/usr", "/var", "/var/log", "/var/tmp"}  # noqa: S108

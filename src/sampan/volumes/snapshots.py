@@ -23,9 +23,9 @@ from sampan.errors import Conflict, InvalidArgument, NotFound
 from sampan.lib.atomicfile import fsync_dir
 from sampan.lib.concurrency.thread_streams import BlockingSink, BlockingSource
 from sampan.lib.go import gotime
-from sampan.lib.go.gotime import NANOS
 from sampan.lib.ids import random_id, short
 from sampan.lib.tar.reader import TarReader
+from sampan.lib.units import NANOS
 from sampan.linux import libc
 from sampan.store.trees.decompress import open_decompressed
 from sampan.store.trees.diff import write_path

@@ -6,8 +6,9 @@ events had types; CLI and compose read the new fields, old clients the old ones.
 
 from collections.abc import Mapping
 
+from sampan.lib.units import NANOS
+
 _LEGACY_TYPES = frozenset({"container", "image"})
-_NANOS = 1_000_000_000
 
 
 def make_event_message(
@@ -31,6 +32,6 @@ def make_event_message(
         "Action": action,
         "Actor": {"ID": actor_id, "Attributes": dict(sorted(attributes.items()))},
         "scope": scope,
-        "time": time_ns // _NANOS,
+        "time": time_ns // NANOS,
         "timeNano": time_ns,
     }

@@ -7,8 +7,8 @@ from zoneinfo import ZoneInfo
 import pytest
 
 from sampan.errors import InvalidArgument
-from sampan.lib.concurrency.clock import NANOS
 from sampan.lib.cron import parse_schedule
+from sampan.lib.units import NANOS
 
 
 def following(text, zone, since, count):

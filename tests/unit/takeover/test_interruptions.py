@@ -29,6 +29,9 @@ class Engine:
             raise EngineError(404, f"no {path}")
         return self.found[path]
 
+    def find(self, path):
+        return self.found.get(path)
+
     def post(self, path, query=(), body=None):
         if path in self.found:
             raise self.found[path]

@@ -21,10 +21,10 @@ def meddle(monkeypatch, when, plant):
     """Call `plant` when the copy comes to `when`."""
     entry = copyup._entry
 
-    def meddled(path, name, links):
+    def meddled(path, name, *rest):
         if name == when:
             plant()
-        return entry(path, name, links)
+        return entry(path, name, *rest)
 
     monkeypatch.setattr(copyup, "_entry", meddled)
 

@@ -11,10 +11,10 @@ import shutil
 import stat
 from pathlib import Path
 
+from sampan.lib.units import NANOS
 from sampan.store.trees.archive import is_opaque
 from sampan.store.trees.members import OVERLAY_XATTRS
 
-_SECOND_NS = 1_000_000_000
 _GONE = None
 
 
@@ -148,9 +148,9 @@ def _list(path: str) -> list[str]:
 
 def _has_same_time(was_ns: int, now_ns: int) -> bool:
     """Return whether two times agree; whole seconds count if one may come from an archive."""
-    if was_ns % _SECOND_NS and now_ns % _SECOND_NS:
+    if was_ns % NANOS and now_ns % NANOS:
         return was_ns == now_ns
-    return was_ns // _SECOND_NS == now_ns // _SECOND_NS
+    return was_ns // NANOS == now_ns // NANOS
 
 
 def _read_xattrs(path: str) -> dict[str, bytes]:

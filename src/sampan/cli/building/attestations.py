@@ -8,7 +8,7 @@ The last one of a type holds; `disabled=true` and `false` take it back.
 """
 
 from sampan.cli.building.fields import guard_flag, parse_pairs
-from sampan.cli.flags import Flags
+from sampan.lib.text.flags import Flags
 
 SHORTHANDS = ("provenance", "sbom")
 _ON = frozenset({"1", "t", "T", "true", "TRUE", "True"})

@@ -11,8 +11,8 @@ import json
 import sys
 
 from sampan.cli.building.fields import split_fields
-from sampan.cli.flags import READERS, Flags
 from sampan.cli.hints import Mapping
+from sampan.lib.text.flags import READERS, Flags
 
 _REQUESTS = {
     "check": "frontend.lint",

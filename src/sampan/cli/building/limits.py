@@ -1,7 +1,7 @@
 """The limits of a build's steps: --memory and its like, or --resource."""
 
 from sampan.cli.command import Exit
-from sampan.cli.flags import Flag, FlagError, Flags, parse
+from sampan.lib.text.flags import Flag, FlagError, Flags, parse
 
 LIMIT_FLAGS = (
     Flag("--cpu-period int", "Limit the CPU CFS (Completely Fair Scheduler) period"),

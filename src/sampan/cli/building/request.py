@@ -14,9 +14,9 @@ from sampan.cli.building.limits import list_limits
 from sampan.cli.building.sources import LocalSources
 from sampan.cli.command import Exit
 from sampan.cli.context import Context
-from sampan.cli.flags import Flags
 from sampan.client.buildkit.layout import find_cache
 from sampan.client.buildkit.session import ExportTarget
+from sampan.lib.text.flags import Flags
 from sampan.wire.buildkit.control import CacheEntry, CacheOptions, Exporter, SolveRequest
 
 FRONTEND = "dockerfile.v0"

@@ -28,12 +28,12 @@ from sampan.cli.building.trace import Trace, TracedLine
 from sampan.cli.command import Exit
 from sampan.cli.context import Context
 from sampan.cli.credentials import auth_of
-from sampan.cli.flags import Flags
 from sampan.cli.hints import Mapping
 from sampan.cli.references import INDEX_KEY
 from sampan.client.buildkit.layout import write_cache_index, write_index
 from sampan.client.buildkit.session import SessionOffer
 from sampan.client.buildkit.solve import make_reference, solve
+from sampan.lib.text.flags import Flags
 from sampan.rpc.calls import CallFailed
 from sampan.wire.buildkit.control import SolveRequest, StatusResponse
 

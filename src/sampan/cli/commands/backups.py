@@ -7,12 +7,12 @@ from pathlib import Path
 
 from sampan.cli.command import Command, Exit
 from sampan.cli.context import Context
-from sampan.cli.flags import Flag, Flags
 from sampan.cli.hints import Any
 from sampan.cli.human import format_age, format_local_time, format_size, parse_seconds
 from sampan.cli.output import align
 from sampan.errors import SampanError
 from sampan.lib.jsontext import encode
+from sampan.lib.text.flags import Flag, Flags
 
 _SERVERS = ("sftp:", "s3:", "rest:", "b2:", "azure:", "gs:")
 _CREDENTIALS = ("AWS_", "B2_", "AZURE_", "GOOGLE_", "RESTIC_REST_", "RESTIC_CACERT")

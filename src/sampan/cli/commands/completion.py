@@ -6,9 +6,9 @@ from sampan.cli.command import Command, Exit
 from sampan.cli.completion.sources import SHELLS
 from sampan.cli.context import Context
 from sampan.cli.context import Context as Connected
-from sampan.cli.flags import Flags, parse
 from sampan.cli.main import GLOBAL_FLAGS, find_tls_files, read_host
 from sampan.errors import SampanError
+from sampan.lib.text.flags import Flags, parse
 
 _HELP = f"""Print a script that completes command lines in a shell: {", ".join(SHELLS)}.
 

@@ -10,7 +10,6 @@ from pathlib import Path
 
 from sampan.cli.command import Command, Exit
 from sampan.cli.context import Context
-from sampan.cli.flags import Flag, Flags
 from sampan.cli.hints import Callable
 from sampan.compose.convert.ecs import convert_to_ecs
 from sampan.compose.convert.kubernetes import convert_to_kubernetes
@@ -23,6 +22,7 @@ from sampan.compose.convert.report import (
 from sampan.compose.convert.source import load_source
 from sampan.compose.load.load import LoadOptions
 from sampan.compose.model.encode import to_json
+from sampan.lib.text.flags import Flag, Flags
 
 TARGETS = ("kubernetes", "ecs")
 TYPES = ("LoadBalancer", "NodePort")

@@ -2,7 +2,7 @@
 
 from sampan.cli.command import Command
 from sampan.cli.context import Context
-from sampan.cli.flags import Flags
+from sampan.lib.text.flags import Flags
 
 
 def run_daemon(_context: Context, _flags: Flags, words: list[str]) -> int:

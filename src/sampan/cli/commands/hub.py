@@ -4,9 +4,9 @@ import sys
 
 from sampan.cli.command import Command
 from sampan.cli.context import Context
-from sampan.cli.flags import Flags
 from sampan.cli.hints import Sequence
 from sampan.cli.output import Columns, Listing
+from sampan.lib.text.flags import Flags
 
 
 def enter_hub(module: str, entry: str, *given: object) -> int:

@@ -2,7 +2,6 @@
 
 from sampan.cli.command import Command, Exit
 from sampan.cli.context import Context
-from sampan.cli.flags import Flag, Flags
 from sampan.cli.hints import Any, Callable, Sequence
 from sampan.cli.output import TEMPLATE_STATUS, parse_template, unescape
 from sampan.cli.references import make_platform_query
@@ -10,6 +9,7 @@ from sampan.client.errors import EngineError
 from sampan.client.exchange import quote
 from sampan.errors import SampanError
 from sampan.lib.jsontext import encode, encode_indented
+from sampan.lib.text.flags import Flag, Flags
 
 Get = Callable[[str], Any]
 

@@ -12,15 +12,15 @@ from sampan.cli.commands.containers.logs import LOGS as CONTAINER_LOGS
 from sampan.cli.commands.inspect import show
 from sampan.cli.context import Context
 from sampan.cli.each import for_each
-from sampan.cli.flags import Flag, Flags
 from sampan.cli.human import format_age
 from sampan.cli.output import Listing
 from sampan.cli.runflags.table import SHARED
 from sampan.client.api import encode_body
 from sampan.client.exchange import quote
 from sampan.client.jobs import call_jobs
-from sampan.lib.go.gotime import NANOS
 from sampan.lib.jsontext import decode
+from sampan.lib.text.flags import Flag, Flags
+from sampan.lib.units import NANOS
 from sampan.rpc import jobs
 from sampan.rpc.jobs import JobChoice, JobRun, RunChoice, RunReply
 from sampan.wire.buildkit.common import Empty

@@ -3,8 +3,8 @@
 from sampan.cli.command import Command, Exit
 from sampan.cli.commands.buildx.common import COMMON, TIMEOUT, check_builder
 from sampan.cli.context import Context
-from sampan.cli.flags import Flag, Flags
 from sampan.client.api import encode_filters
+from sampan.lib.text.flags import Flag, Flags
 from sampan.lib.units import human_size
 
 Filters = dict[str, list[str]]

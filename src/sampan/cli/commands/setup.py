@@ -19,10 +19,10 @@ from typing import Any
 from sampan.cli.command import Command, Exit
 from sampan.cli.context import Context
 from sampan.cli.contexts import ENGINE, StoredContext
-from sampan.cli.flags import Flag, Flags
 from sampan.cli.output import Listing
 from sampan.client.transport import DEFAULT_HOST
 from sampan.lib import needs, user_places
+from sampan.lib.text.flags import Flag, Flags
 from sampan.setup import service
 from sampan.setup.findings import Finding, FindingStatus, can_engine_run, list_needs
 from sampan.setup.inspection import EnginePlaces, inspect, inspect_rootless

@@ -8,11 +8,11 @@ from pathlib import Path
 
 from sampan.cli.command import Exit
 from sampan.cli.context import Context
-from sampan.cli.flags import Flags
 from sampan.cli.hints import Callable
 from sampan.cli.human import format_size
 from sampan.client.api import Client
 from sampan.client.transport import EngineAddress
+from sampan.lib.text.flags import Flags
 from sampan.setup.service import find_own_command
 from sampan.takeover.docker_socket import find_own_service, is_answering, is_other
 from sampan.takeover.images import name_image

@@ -2,8 +2,8 @@
 
 from sampan.cli.command import Command, Exit
 from sampan.cli.context import Context
-from sampan.cli.flags import Flag, Flags
 from sampan.cli.output import Columns, Listing, render_document
+from sampan.lib.text.flags import Flag, Flags
 
 _COLUMNS: Columns = {
     "Name": ("CONTAINER", lambda row: row["Name"]),

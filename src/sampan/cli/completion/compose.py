@@ -14,9 +14,9 @@ from sampan.cli.completion.words import (
     list_flags,
 )
 from sampan.cli.context import Context
-from sampan.cli.flags import parse
 from sampan.cli.hints import Sequence
 from sampan.errors import SampanError
+from sampan.lib.text.flags import parse
 
 # Verb -> what its arguments are, where that isn't any number of services: `=` and `:` are what
 # follows a service in the same word.

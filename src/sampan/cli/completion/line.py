@@ -18,10 +18,10 @@ from sampan.cli.completion.words import (
     list_flags,
 )
 from sampan.cli.context import Context
-from sampan.cli.flags import Flag, FlagError, parse
 from sampan.cli.hints import Sequence
 from sampan.cli.main import load
 from sampan.cli.verbs import ALIASES, GROUPS, MOST_WORDS, find_row, list_summaries, read_row
+from sampan.lib.text.flags import Flag, FlagError, parse
 
 
 def _complete_verbs(group: str = "") -> Completion:

@@ -6,7 +6,7 @@ from __future__ import annotations
 
 from sampan.cli.completion.kinds import get_value_kind
 from sampan.cli.completion.sources import list_candidates
-from sampan.cli.flags import HELP
+from sampan.lib.text.flags import HELP
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -15,7 +15,7 @@ if TYPE_CHECKING:
     from sampan.cli.command import Command
     from sampan.cli.commands.compose.main import Verb
     from sampan.cli.context import Context
-    from sampan.cli.flags import Flag
+    from sampan.lib.text.flags import Flag
 
 
 class Completion:

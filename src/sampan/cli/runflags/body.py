@@ -13,7 +13,7 @@ from sampan.errors import InvalidArgument
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from sampan.cli.flags import Flags
+    from sampan.lib.text.flags import Flags
 
     Document = dict[str, object]
 

@@ -7,7 +7,7 @@ from sampan.errors import InvalidArgument
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from sampan.cli.flags import Flags
+    from sampan.lib.text.flags import Flags
 
 _RESERVED = frozenset({"default", "bridge", "host", "none"})
 

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from sampan.cli.flags import Flag
 from sampan.cli.runflags import checks
 from sampan.cli.runflags.devices import parse_gpus
 from sampan.cli.runflags.mounts import parse_mount
 from sampan.cli.runflags.networks import parse_network
+from sampan.lib.text.flags import Flag
 
 _PROCESS = (
     Flag(

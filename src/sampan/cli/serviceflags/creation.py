@@ -1,7 +1,6 @@
 """The document of `service create`."""
 
 from sampan.cli.command import Exit
-from sampan.cli.flags import Flags
 from sampan.cli.hints import Document
 from sampan.cli.runflags.keyvalues import read_environment
 from sampan.cli.serviceflags.references import resolve_files
@@ -13,6 +12,7 @@ from sampan.cli.serviceflags.shared import (
     set_shared,
 )
 from sampan.client.api import Client
+from sampan.lib.text.flags import Flags
 
 _MODES = {
     "replicated": "Replicated",

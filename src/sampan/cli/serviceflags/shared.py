@@ -7,11 +7,11 @@ A document is the API's ServiceSpec as plain dicts. Only flags that were given c
 import shlex
 
 from sampan.cli.command import Exit
-from sampan.cli.flags import Flags
 from sampan.cli.hints import Document
 from sampan.cli.runflags.body import normalise_capability
 from sampan.cli.runflags.health import read_healthcheck
 from sampan.cli.serviceflags.values import KEEP_SOURCE, NOTE, PROXY_PROTOCOL
+from sampan.lib.text.flags import Flags
 
 POLICY: Document = {
     "Parallelism": 1,

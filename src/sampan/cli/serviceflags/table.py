@@ -1,9 +1,9 @@
 """The flags of `service create` and `service update`."""
 
-from sampan.cli.flags import Flag
 from sampan.cli.runflags import checks
 from sampan.cli.runflags.mounts import parse_mount
 from sampan.cli.serviceflags import values
+from sampan.lib.text.flags import Flag
 
 BOTH = (
     Flag("--cap-add list", "Add Linux capabilities"),

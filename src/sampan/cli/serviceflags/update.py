@@ -6,7 +6,6 @@ Removals come first, so that the same name in -rm and -add replaces.
 import shlex
 
 from sampan.cli.command import Exit
-from sampan.cli.flags import Flags
 from sampan.cli.hints import Any, Callable, Document
 from sampan.cli.serviceflags.references import resolve_files
 from sampan.cli.serviceflags.shared import (
@@ -18,6 +17,7 @@ from sampan.cli.serviceflags.shared import (
 )
 from sampan.client.api import Client
 from sampan.client.exchange import quote
+from sampan.lib.text.flags import Flags
 
 # flag's stem -> member of the container
 _LISTS = {"group": "Groups", "device": "Devices", "host": "Hosts"}

@@ -22,11 +22,11 @@ from sampan.compose.convert.settings import (
 )
 from sampan.compose.model.attributes import Healthcheck
 from sampan.compose.model.model import ComposeService
+from sampan.lib.units import NANOS
 
 _PULL = {"always": "Always", "never": "Never", "missing": "IfNotPresent", "build": "IfNotPresent"}
 _CLEARED = "can't be cleared: the image's own is used"
 _REFRESHED = {"daily", "weekly", "refresh"}
-_SECOND_NS = 1_000_000_000
 
 
 def convert_container(
@@ -155,7 +155,7 @@ def _convert_probes(report: ConversionReport, service: ComposeService) -> Manife
         return {}
     every = check.interval or INTERVAL_NS
     timeout = check.timeout or TIMEOUT_NS
-    if every % _SECOND_NS or timeout % _SECOND_NS:
+    if every % NANOS or timeout % NANOS:
         report.changed(service.name, "healthcheck", "times are whole seconds: rounded up")
     common = {
         "exec": {"command": _convert_test(check)},

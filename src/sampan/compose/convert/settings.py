@@ -14,13 +14,13 @@ from sampan.compose.model.attributes import (
 )
 from sampan.compose.model.model import ComposeService, Project
 from sampan.lib.records import LightRecord
+from sampan.lib.units import NANOS
 
 LIMIT_KEYS = frozenset(("cpus", "cpu_period", "cpu_quota", "mem_limit", "mem_reservation", "gpus"))
 TEST_WORDS = {"CMD", "CMD-SHELL"}
-SECOND_NS = 1_000_000_000
 # of Docker's health checks
-INTERVAL_NS = TIMEOUT_NS = 30 * SECOND_NS
-START_INTERVAL_NS = 5 * SECOND_NS
+INTERVAL_NS = TIMEOUT_NS = 30 * NANOS
+START_INTERVAL_NS = 5 * NANOS
 RETRIES = 3
 
 

@@ -13,8 +13,9 @@ from sampan.compose.model.scalars import Duration
 from sampan.compose.plan.actions import ActionKind, PlanAction, Subject
 from sampan.compose.plan.observe import ObservedImage
 from sampan.errors import InvalidArgument
-from sampan.lib.go.gotime import NANOS, parse_ns
+from sampan.lib.go.gotime import parse_ns
 from sampan.lib.records import LightRecord, replace
+from sampan.lib.units import NANOS
 
 ALWAYS, MISSING, NEVER, BUILD, REFRESH = "always", "missing", "never", "build", "refresh"
 _PERIODS_S = {"daily": 86_400, "weekly": 7 * 86_400}

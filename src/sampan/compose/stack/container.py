@@ -2,15 +2,12 @@
 
 from collections.abc import Callable, Mapping
 from contextlib import suppress
-from typing import Any
 
 from sampan.compose.apply.translate import format_environment, translate_healthcheck
-from sampan.compose.model.attributes import Healthcheck, VolumeMount
+from sampan.compose.model.attributes import Healthcheck, Json, VolumeMount
 from sampan.compose.model.model import ComposeService, Project
 from sampan.errors import InvalidArgument
 from sampan.lib.units import parse_size_bytes
-
-Json = dict[str, Any]
 
 NAMESPACE = "com.docker.stack.namespace"
 FILE_MODE = 0o444

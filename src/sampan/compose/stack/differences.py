@@ -7,22 +7,22 @@ default mean the same, whichever client wrote them.
 from collections.abc import Iterator, Mapping
 from typing import Any
 
-Json = dict[str, Any]
+from sampan.compose.model.attributes import Json
+from sampan.lib.units import NANOS
 
-SECOND = 1_000_000_000
 POLICY: Json = {
     "Parallelism": 1,
     "FailureAction": "pause",
-    "Monitor": 5 * SECOND,
+    "Monitor": 5 * NANOS,
     "Order": "stop-first",
 }
 _POLICIES = ("UpdateConfig", "RollbackConfig")
 # by the member that they are in and their own name
 DEFAULTS = {
     ("ContainerSpec", "Isolation"): "default",
-    ("ContainerSpec", "StopGracePeriod"): 10 * SECOND,
+    ("ContainerSpec", "StopGracePeriod"): 10 * NANOS,
     ("RestartPolicy", "Condition"): "any",
-    ("RestartPolicy", "Delay"): 5 * SECOND,
+    ("RestartPolicy", "Delay"): 5 * NANOS,
     ("TaskTemplate", "Runtime"): "container",
     ("EndpointSpec", "Mode"): "vip",
     ("Ports", "Protocol"): "tcp",

@@ -10,7 +10,7 @@ from collections.abc import Callable, Mapping
 from typing import Any
 
 from sampan.compose.load.failures import BadKey
-from sampan.compose.model.attributes import ComposeResourceAmounts, UpdateConfig
+from sampan.compose.model.attributes import ComposeResourceAmounts, Json, UpdateConfig
 from sampan.compose.model.model import ComposeService, Project
 from sampan.compose.stack.container import (
     add_stack_label,
@@ -19,8 +19,6 @@ from sampan.compose.stack.container import (
     prefix_with_stack,
 )
 from sampan.errors import InvalidArgument
-
-Json = dict[str, Any]
 
 IMAGE = "com.docker.stack.image"
 UNSUPPORTED = (

@@ -1,8 +1,4 @@
-"""The daemon's command line, in pflag's grammar.
-
-`--flag value`, `--flag=value`, `-H value`, `-Hvalue`; a boolean flag takes `=true` or `=false`
-only with the equals sign; no operands. Lists and maps gather their values.
-"""
+"""The daemon's command line: its settings as flags, without operands."""
 
 import difflib
 from typing import Any
@@ -12,13 +8,11 @@ from sampan.daemon.configuration.dockerd_settings import FIXED, FIXED_BY_FLAG, R
 from sampan.daemon.configuration.settings import Setting, SettingKind
 from sampan.daemon.configuration.values import read_text
 from sampan.errors import InvalidArgument
+from sampan.lib.text.flags import Flag, FlagError, parse
 from sampan.lib.text.optionlines import format_option, lay_out_options
 
 _KNOWN = (*SETTINGS, *(each.setting for each in FIXED))
 BY_FLAG = {setting.flag: setting for setting in _KNOWN if setting.flag}
-BY_SHORT = {setting.short: setting for setting in _KNOWN if setting.short} | {
-    "g": BY_FLAG["data-root"]  # dockerd's old name for it
-}
 USAGE = "See 'sampan daemon --help'."
 _WORDS = {  # for values, in help
     SettingKind.TEXT: "string",
@@ -44,17 +38,25 @@ class HelpWanted(Exception):
 
 def parse_arguments(arguments: list[str]) -> dict[str, Any]:
     """Return the flags' values by field of Config. Raises InvalidArgument and HelpWanted."""
-    found: dict[Setting, list[str]] = {}
-    rest = list(arguments)
-    while rest:
-        word = rest.pop(0)
-        if word in {"--help", "-h"}:
-            raise HelpWanted
-        if not word.startswith("-") or word == "-":
-            raise BadDaemonUsage(f'"sampan daemon" accepts no arguments.\n{USAGE}')
-        setting, attached = _find_setting(word)
-        found.setdefault(setting, []).append(_take_value(setting, word, attached, rest))
-    values = {setting: _read(setting, words) for setting, words in found.items()}
+    declared = [_declare(one.flag, one.short, one) for one in BY_FLAG.values()]
+    declared += [_declare(old, "", BY_FLAG[new]) for old, new in RENAMED.items() if new in BY_FLAG]
+    declared.append(_declare("data-root", "g", BY_FLAG["data-root"]))  # dockerd's old letter
+    try:
+        flags, operands = parse(declared, arguments)
+    except FlagError as error:
+        _, is_unknown, name = error.message.partition("unknown flag: --")
+        near = difflib.get_close_matches(name, BY_FLAG, 1) if is_unknown else []
+        meant = f" (do you mean --{near[0]}?)" if near else ""
+        raise BadDaemonUsage(f"{error.message}{meant}\n{USAGE}") from None
+    if flags.on("help"):
+        raise HelpWanted
+    if operands:
+        raise BadDaemonUsage(f'"sampan daemon" accepts no arguments.\n{USAGE}')
+    values = {
+        one: _read(one, flags.items(name) or [flags.text(name)])
+        for name, one in BY_FLAG.items()
+        if flags.given(name)
+    }
     for setting, value in values.items():
         fixed = FIXED_BY_FLAG.get(setting.flag)
         if fixed and (why := fixed.explain_refusal(f"--{setting.flag}", value)):
@@ -62,30 +64,10 @@ def parse_arguments(arguments: list[str]) -> dict[str, Any]:
     return {setting.field: value for setting, value in values.items() if setting.field}
 
 
-def _find_setting(word: str) -> tuple[Setting, str | None]:
-    """Return the setting that a flag names, and the value attached to it, if any."""
-    if word.startswith("--"):
-        name, equals, attached = word[2:].partition("=")
-        name = RENAMED.get(name, name)
-        if name not in BY_FLAG:
-            near = difflib.get_close_matches(name, BY_FLAG, 1)
-            meant = f" (do you mean --{near[0]}?)" if near else ""
-            raise BadDaemonUsage(f"unknown flag: --{name}{meant}\n{USAGE}")
-        return BY_FLAG[name], attached if equals else None
-    if word[1] not in BY_SHORT:
-        raise BadDaemonUsage(f"unknown shorthand flag: {word[1]!r} in {word}\n{USAGE}")
-    return BY_SHORT[word[1]], word[2:].removeprefix("=") or None
-
-
-def _take_value(setting: Setting, word: str, attached: str | None, rest: list[str]) -> str:
-    """Return a flag's value; if none is attached, remove it from the front of `rest`."""
-    if attached is not None:
-        return attached
-    if setting.kind is SettingKind.BOOLEAN:
-        return "true"
-    if not rest:
-        raise BadDaemonUsage(f"flag needs an argument: {word}\n{USAGE}")
-    return rest.pop(0)
+def _declare(name: str, short: str, setting: Setting) -> Flag:
+    """Return a flag that keeps its values as text."""
+    kind = "bool" if setting.kind is SettingKind.BOOLEAN else "list"
+    return Flag(f"{short and f'-{short}, '}--{name} {kind}", check=str, stands_for=setting.flag)
 
 
 def _read(setting: Setting, words: list[str]) -> Any:

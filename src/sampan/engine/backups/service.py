@@ -21,7 +21,8 @@ from sampan.engine.backups.results import BackupResults
 from sampan.engine.causes import BACKUP, caused_by
 from sampan.errors import Conflict
 from sampan.lib.concurrency.clock import LOOK_NS, correct_due, is_ahead
-from sampan.lib.go.gotime import NANOS, now_ns
+from sampan.lib.go.gotime import now_ns
+from sampan.lib.units import NANOS
 
 log = logging.getLogger(__name__)
 

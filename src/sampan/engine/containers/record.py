@@ -21,9 +21,9 @@ import msgspec
 from msgspec import Struct, field
 from msgspec.structs import replace
 
-from sampan.lib.go import gotime
 from sampan.lib.ids import ContainerId
 from sampan.lib.labels import read_labels
+from sampan.lib.units import NANOS
 from sampan.network.endpoints import rename
 from sampan.network.model import PublishedPort, SandboxEndpoint
 from sampan.oci.digest import ChainId, Digest
@@ -415,4 +415,4 @@ def _clear_endpoints(container: Container) -> Container:
 
 def count_run_seconds(container: Container, *, now_ns: int) -> int:
     """Return the whole seconds of the last run, for the `execDuration` of `die`."""
-    return max(0, now_ns - container.state.started_ns) // gotime.NANOS
+    return max(0, now_ns - container.state.started_ns) // NANOS

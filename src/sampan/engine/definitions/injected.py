@@ -17,7 +17,7 @@ from pathlib import Path
 import msgspec
 
 from sampan.lib.atomicfile import write_atomic
-from sampan.lib.go.gotime import NANOS
+from sampan.lib.units import NANOS
 from sampan.linux.beneath import open_beneath
 from sampan.wire.replacement import InjectedFile
 

@@ -7,6 +7,7 @@ import msgspec
 from sampan.engine.images.layers import list_chain_ids, measure_layer
 from sampan.engine.images.platforms import PlatformViews, describe
 from sampan.lib.go import gotime
+from sampan.lib.units import NANOS
 from sampan.oci.descriptor import Platform
 from sampan.oci.digest import ChainId
 from sampan.oci.image_config import ImageRunConfig
@@ -166,6 +167,6 @@ def _choose_comment(image: Image) -> str:
 def _parse_seconds(created: str | None) -> int:
     """Parse an RFC 3339 time to Unix seconds; return 0 if it is missing or invalid."""
     try:
-        return gotime.parse_ns(created or "") // gotime.NANOS
+        return gotime.parse_ns(created or "") // NANOS
     except ValueError:
         return 0

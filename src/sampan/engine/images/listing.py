@@ -19,6 +19,7 @@ from sampan.engine.images.users import ImageUsers
 from sampan.errors import InvalidArgument
 from sampan.lib.globbing import STAR, Matcher, match_parts
 from sampan.lib.go import gotime
+from sampan.lib.units import NANOS
 from sampan.oci.digest import Digest
 from sampan.oci.reference import DEFAULT_DOMAIN, Reference
 from sampan.store.image_uses import LAYER
@@ -155,7 +156,7 @@ def _select_names(
 def summarise(item: ListedImage) -> ImageSummary:
     image = item.image
     return ImageSummary(
-        Created=image.created_ns // gotime.NANOS,
+        Created=image.created_ns // NANOS,
         Id=image.id,
         Labels=image.spec.config.Labels,
         ParentId=image.parent or "",

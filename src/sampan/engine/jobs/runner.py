@@ -24,10 +24,11 @@ from sampan.engine.containers.verb import ContainerVerb
 from sampan.engine.jobs.spec import LABELS, RUNS_KEPT
 from sampan.engine.jobs.store import JobRecord, JobStore
 from sampan.errors import Conflict, NotFound, NotModified, SampanError
-from sampan.lib.concurrency.clock import LOOK_NS, NANOS, Clock, correct_due
+from sampan.lib.concurrency.clock import LOOK_NS, Clock, correct_due
 from sampan.lib.ids import ContainerId, random_id, short
 from sampan.lib.labels import ALERTS, read_labels
 from sampan.lib.log import fields
+from sampan.lib.units import NANOS
 from sampan.rpc import jobs
 from sampan.rpc.jobs import JobInfo, JobRun, JobSpec, RunCause, RunExitCode
 from sampan.wire import codec

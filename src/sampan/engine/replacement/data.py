@@ -21,6 +21,7 @@ from sampan.lib.concurrency.workers import shield
 from sampan.lib.go import gotime
 from sampan.lib.labels import COMPOSE
 from sampan.lib.log import fields
+from sampan.lib.units import NANOS
 from sampan.store.trees.tree_copy import Progress
 from sampan.volumes.folders import remove_folder
 from sampan.volumes.places import NO_ROOM, DataPlace, expire_snapshots, find_place
@@ -89,7 +90,7 @@ class UpdateData(ContainerVerb, kw_only=True):
         """Return whether the data of a stop-first update have changed within this time."""
         if container.succession is None or container.succession.is_beside:
             return False
-        since_ns = gotime.now_ns() - int(span_s * gotime.NANOS)
+        since_ns = gotime.now_ns() - int(span_s * NANOS)
         places = await self.list_places([container])
         return await self.workers.run(lambda: any(one.is_written_since(since_ns) for one in places))
 

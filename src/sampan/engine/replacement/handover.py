@@ -18,6 +18,7 @@ from sampan.engine.replacement.readiness import check_wanted
 from sampan.errors import Conflict
 from sampan.lib.go import gotime
 from sampan.lib.ids import ContainerId
+from sampan.lib.units import NANOS
 from sampan.network.endpoints import list_container_names
 from sampan.network.model import PublishedPort, SandboxEndpoint
 
@@ -34,7 +35,7 @@ class ContainerHandover(ContainerVerb, kw_only=True):
             check_wanted(new_id, self.registry)
             if new.state.started_ns and not new.state.pid:
                 raise Conflict(f"the new container exited with status {new.state.exit_code}")
-            until_ns = gotime.now_ns() + int(drain_s * gotime.NANOS)
+            until_ns = gotime.now_ns() + int(drain_s * NANOS)
             retired = Succession(record.RETIRED, new.id, old.name, until_ns)
             ends = {**_plan_heir(old, new), **_plan_retirement(old, new.name)}
             try:

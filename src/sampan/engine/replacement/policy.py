@@ -10,8 +10,8 @@ from sampan.engine.containers.record import Container
 from sampan.engine.containers.run.health_rules import make_probe
 from sampan.errors import InvalidArgument
 from sampan.lib.go.goduration import parse_duration_ns
-from sampan.lib.go.gotime import NANOS
 from sampan.lib.labels import UPDATE_SETTING
+from sampan.lib.units import NANOS
 from sampan.network.model import BRIDGE, HOST, NULL_DRIVER
 
 TIMEOUT_S = 60.0

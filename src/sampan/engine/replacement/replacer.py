@@ -48,6 +48,7 @@ from sampan.lib.go import gotime
 from sampan.lib.ids import ContainerId, short
 from sampan.lib.labels import TASK_LABEL, read_labels
 from sampan.lib.log import fields
+from sampan.lib.units import NANOS
 from sampan.wire.containers import CreateRequest
 from sampan.wire.replacement import InjectedFile
 
@@ -235,7 +236,7 @@ class Replacer(ContainerVerb, kw_only=True):
     async def _drain(self, old: Container, options: ReplaceOptions) -> None:
         """Stop a retired container when its connections allow it (drain.py)."""
         heir = self.registry.get(old.part.other)
-        left_s = (old.part.until_ns - gotime.now_ns()) / gotime.NANOS
+        left_s = (old.part.until_ns - gotime.now_ns()) / NANOS
         until = time.monotonic() + min(left_s, read_policy(heir.own_labels).drain_s)
         try:
             seen = await self.watch.watch_connections(old)

@@ -9,9 +9,8 @@ import msgspec
 
 from sampan.errors import InvalidArgument
 from sampan.lib.go.goduration import parse_duration_ns
-from sampan.lib.go.gotime import NANOS
 from sampan.lib.labels import BACKUP_TRIAL, TASK_LABEL, TRASH, read_labels
-from sampan.lib.units import parse_size_bytes
+from sampan.lib.units import NANOS, parse_size_bytes
 
 CONTAINER, VOLUME, NETWORK = "container", "volume", "network"
 MOST_OF_A_KIND = 1000  # each entry costs the daemon's start a little

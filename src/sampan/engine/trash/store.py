@@ -36,7 +36,7 @@ from sampan.lib.concurrency.workers import Workers
 from sampan.lib.go import gotime
 from sampan.lib.log import fields
 from sampan.lib.structs import Collaborator
-from sampan.lib.units import human_size
+from sampan.lib.units import NANOS, human_size
 from sampan.store.disk import measure_allocated
 from sampan.store.metadata import Documents
 from sampan.store.snapshots import Snapshotter
@@ -46,7 +46,7 @@ from sampan.volumes.store import VolumeStore
 log = logging.getLogger(__name__)
 
 _AT_ONCE = 16  # entries in one commit: it must fit into the log's reserve (lib/sqlitespare.py)
-_LEAST_STEP_NS = 10 * gotime.NANOS
+_LEAST_STEP_NS = 10 * NANOS
 _SPARE_INODES = 50  # one in so many stays free
 
 

@@ -24,6 +24,7 @@ from sampan.engine.trash.store import Trash
 from sampan.errors import SampanError
 from sampan.lib.go import gotime
 from sampan.lib.log import fields
+from sampan.lib.units import NANOS
 from sampan.oci.digest import Digest
 from sampan.store.gc import GarbageCollector
 from sampan.store.image_uses import LAYER
@@ -61,7 +62,7 @@ class TrashSweeper(StoreUser, kw_only=True):
 
     def _find_next_expiry_s(self) -> float | None:
         for oldest in self.trash.list_entries():
-            return (oldest.removed_ns + self.trash.limits.keep_ns - gotime.now_ns()) / gotime.NANOS
+            return (oldest.removed_ns + self.trash.limits.keep_ns - gotime.now_ns()) / NANOS
         return None
 
     def delete_surplus(self) -> None:

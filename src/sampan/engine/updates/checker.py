@@ -23,6 +23,7 @@ from sampan.lib.concurrency.workers import Workers
 from sampan.lib.go import gotime
 from sampan.lib.labels import UPDATE
 from sampan.lib.structs import Collaborator
+from sampan.lib.units import NANOS
 from sampan.oci.digest import Digest
 from sampan.oci.platform import Platform
 from sampan.oci.reference import Reference, parse_reference
@@ -33,7 +34,7 @@ from sampan.registry.resolver import ManifestMissing
 from sampan.store.images import Image, ImageStore
 from sampan.store.metadata import Documents
 
-KEPT_NS = 90 * 86400 * gotime.NANOS  # the history of a subject that no longer exists
+KEPT_NS = 90 * 86400 * NANOS  # the history of a subject that no longer exists
 NO_PLATFORM = "it has no image for this platform"
 
 

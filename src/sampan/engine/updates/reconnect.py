@@ -31,11 +31,12 @@ from sampan.lib.go import gotime
 from sampan.lib.ids import ContainerId
 from sampan.lib.labels import COMPOSE
 from sampan.lib.log import fields
+from sampan.lib.units import NANOS
 
 log = logging.getLogger(__name__)
 
-SETTLE_NS = gotime.NANOS  # a client that restarts the sharers itself begins in this time
-VERDICT_NS = 60 * gotime.NANOS  # the owner's health may depend on its sharers
+SETTLE_NS = NANOS  # a client that restarts the sharers itself begins in this time
+VERDICT_NS = 60 * NANOS  # the owner's health may depend on its sharers
 LOOK_AGAIN_S = 0.2
 NAMES_KEPT = 8
 

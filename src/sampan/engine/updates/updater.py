@@ -36,6 +36,7 @@ from sampan.lib.go import gotime
 from sampan.lib.ids import ContainerId, short
 from sampan.lib.labels import COMPOSE, TASK_LABEL, UPDATE
 from sampan.lib.log import fields
+from sampan.lib.units import NANOS
 from sampan.oci.digest import Digest
 from sampan.oci.platform import PlatformMismatch, PlatformMissing
 from sampan.oci.reference import parse_reference
@@ -45,7 +46,7 @@ from sampan.store.trees.members import NoSpace, is_full
 log = logging.getLogger(__name__)
 
 TICK_S = 60.0
-RETRY_NS = 300 * gotime.NANOS  # after a registry's passing fault
+RETRY_NS = 300 * NANOS  # after a registry's passing fault
 LASTING_S = 86400.0  # after which the owner is told of such a fault
 
 
@@ -80,7 +81,7 @@ class ImageUpdater(ContainerVerb, kw_only=True):
         await self.checker.load()
         self._loaded.set()
         while True:
-            await asyncio.sleep(min(TICK_S, self.settings().interval_ns / gotime.NANOS))
+            await asyncio.sleep(min(TICK_S, self.settings().interval_ns / NANOS))
             self._begin_due()
 
     async def note_push(self, path: str) -> list[str]:
@@ -137,7 +138,7 @@ class ImageUpdater(ContainerVerb, kw_only=True):
 
     def _explain_due(self, watched: Watched) -> str:
         due_ns = self.checker.get_history(watched).checked_ns + self.settings().interval_ns
-        minutes = max(0, due_ns - gotime.now_ns()) // (60 * gotime.NANOS) + 1
+        minutes = max(0, due_ns - gotime.now_ns()) // (60 * NANOS) + 1
         problem = self._problems.get(watched.container.id)
         return f"updates in {minutes}m" + (f"; the last attempt: {problem}" if problem else "")
 

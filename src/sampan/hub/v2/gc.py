@@ -65,13 +65,13 @@ from sampan.hub.v2.releases import is_referenced, is_unkept
 from sampan.hub.v2.repositories import get_dialect_insert
 from sampan.lib.log import fields
 from sampan.lib.structs import Collaborator
+from sampan.lib.units import NANOS
 
 log = logging.getLogger(__name__)
 
 HURRIED_S = 60  # what was removed on a short disk
 BATCH = 200  # rows in one transaction, so that pushes wait for milliseconds
 SWEEP_BATCH = 50  # blobs removed in one go under the sweep lock
-_SECOND_NS = 1_000_000_000
 
 
 class GarbageCounts(Struct):
@@ -153,7 +153,7 @@ class HubGarbageCollector(Collaborator, kw_only=True):
 
     def _compute_cut(self, age_s: int) -> int:
         """Return the Unix time `age_s` seconds ago, in nanoseconds."""
-        return self.clock_ns() - age_s * _SECOND_NS
+        return self.clock_ns() - age_s * NANOS
 
     def _is_unkept(self) -> ColumnElement[bool]:
         """Return a condition on `manifests`: nothing keeps it, and it is old enough."""

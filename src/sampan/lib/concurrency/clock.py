@@ -14,7 +14,8 @@ import time
 from collections.abc import Callable
 from typing import Protocol
 
-NANOS = 1_000_000_000
+from sampan.lib.units import NANOS
+
 LOOK_NS = 60 * NANOS  # who waits for a time of day looks this often whether the clock was set
 REPEAT_NS = 3 * 3600 * NANOS  # as cron(8), repeat no run because of a smaller step
 

@@ -3,8 +3,7 @@
 from collections.abc import Mapping
 
 from sampan.lib.text.latepattern import compile_late
-
-NANOS = 1_000_000_000
+from sampan.lib.units import NANOS
 
 UNITS_NS = {
     "ns": 1,

@@ -9,9 +9,9 @@ from datetime import UTC, datetime, timedelta
 
 from sampan.lib.go.goduration import parse_duration_ns
 from sampan.lib.text.latepattern import compile_late
+from sampan.lib.units import NANOS
 
 ZERO = "0001-01-01T00:00:00Z"
-NANOS = 1_000_000_000
 
 _RFC3339 = compile_late(
     r"(\d{4})-(\d\d)-(\d\d)(?:[Tt ](\d\d)(?::(\d\d)(?::(\d\d)(?:\.(\d{1,9})\d*)?)?)?)?"

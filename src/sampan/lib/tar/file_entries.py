@@ -4,6 +4,7 @@ import os
 import stat
 
 from sampan.lib.tar.reader import TarEntry, TarKind
+from sampan.lib.units import NANOS
 
 _KINDS = {
     stat.S_IFREG: TarKind.REGULAR,
@@ -13,7 +14,6 @@ _KINDS = {
     stat.S_IFBLK: TarKind.BLOCK_DEVICE,
     stat.S_IFIFO: TarKind.FIFO,
 }
-NANOS = 1_000_000_000
 _DEVICES = frozenset({TarKind.CHARACTER, TarKind.BLOCK_DEVICE})
 
 

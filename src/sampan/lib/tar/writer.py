@@ -12,10 +12,10 @@ from typing import Protocol
 from sampan.errors import InvalidArgument
 from sampan.lib.tar.pax import sum_bytes
 from sampan.lib.tar.reader import BLOCK, CHUNK, XATTR_PREFIX, Bytes, Readable, TarEntry, TarKind
+from sampan.lib.units import NANOS
 
 _OCTAL_7 = 0o7777777
 _OCTAL_11 = 0o77777777777
-_NANOS = 1_000_000_000
 
 
 class Writable(Protocol):
@@ -83,7 +83,7 @@ def encode_header(entry: TarEntry, *, stored: int | None = None) -> bytes:
     if len(link) > 100 or not link.isascii():
         records["linkpath"] = link
         link = link[:100]
-    seconds, nanos = divmod(entry.mtime_ns, _NANOS)
+    seconds, nanos = divmod(entry.mtime_ns, NANOS)
     if nanos or not 0 <= seconds <= _OCTAL_11:
         records["mtime"] = _format_seconds(entry.mtime_ns)
         seconds = min(max(seconds, 0), _OCTAL_11)
@@ -137,7 +137,7 @@ def _split_name(entry: TarEntry, records: dict[str, bytes]) -> tuple[bytes, byte
 
 def _format_seconds(mtime_ns: int) -> bytes:
     """Format the time as decimal seconds for a PAX record."""
-    whole, nanos = divmod(abs(mtime_ns), _NANOS)
+    whole, nanos = divmod(abs(mtime_ns), NANOS)
     text = f"{whole}.{nanos:09d}".rstrip("0").rstrip(".")
     return (f"-{text}" if mtime_ns < 0 else text).encode()
 

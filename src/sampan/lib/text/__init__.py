@@ -1,1 +1,1 @@
-"""Reading text: files as people save them, option lines, patterns and YAML."""
+"""Reading text: files as people save them, flags and their help, patterns and YAML."""

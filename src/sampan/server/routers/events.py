@@ -14,6 +14,7 @@ from sampan.engine.causes import ENGINE
 from sampan.engine.events import EngineEvent, EventLog
 from sampan.errors import InvalidArgument
 from sampan.lib.go import gotime
+from sampan.lib.units import NANOS
 from sampan.server import streams
 from sampan.server.call import JSON, EngineCall
 from sampan.server.restricted.redaction import redact_event
@@ -101,7 +102,7 @@ class EventsRouter:
                 for first in range(0, len(past), _AT_ONCE):
                     yield past[first : first + _AT_ONCE]
             while True:
-                left_s = None if until_ns is None else (until_ns - gotime.now_ns()) / gotime.NANOS
+                left_s = None if until_ns is None else (until_ns - gotime.now_ns()) / NANOS
                 try:
                     async with asyncio.timeout(left_s):
                         batch = [await anext(live), *live.take(_AT_ONCE)]

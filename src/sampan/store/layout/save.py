@@ -13,6 +13,7 @@ import msgspec
 from sampan.errors import DataLoss
 from sampan.lib.tar.reader import CHUNK, Readable, TarEntry, TarKind
 from sampan.lib.tar.writer import TarWriter, Writable
+from sampan.lib.units import NANOS
 from sampan.oci import manifest as manifests
 from sampan.oci import mediatypes
 from sampan.oci.descriptor import Descriptor
@@ -25,8 +26,6 @@ from sampan.store.layout import documents
 from sampan.store.layout.save_published import PublishedCopy
 from sampan.store.tops import find_manifest
 from sampan.store.trees.decompress import Compression, open_decompressed
-
-_NANOS = 1_000_000_000
 
 
 class ImageSaver:
@@ -83,7 +82,7 @@ class _Archive:
 
     def _add_copy(self, copy: PublishedCopy) -> None:
         """Write the blobs of a published image as they are."""
-        mtime_ns = max(copy.image.created_ns, 0) // _NANOS * _NANOS
+        mtime_ns = max(copy.image.created_ns, 0) // NANOS * NANOS
         for digest in copy.blobs:
             name = documents.blob_path(digest)
             if name not in self._written:
@@ -98,7 +97,7 @@ class _Archive:
     def _add_image(self, image: Image) -> Descriptor:
         """Write an image's config, its plain layers and a manifest of them."""
         config = self._content.read(image.id)
-        mtime_ns = max(image.created_ns, 0) // _NANOS * _NANOS
+        mtime_ns = max(image.created_ns, 0) // NANOS * NANOS
         self._add(documents.blob_path(image.id), config, mtime_ns)
         for diff_id, layer in zip(image.spec.rootfs.diff_ids, image.layers, strict=True):
             self._add_layer(diff_id, layer, mtime_ns)

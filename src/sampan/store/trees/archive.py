@@ -17,9 +17,10 @@ from pathlib import Path
 
 import msgspec
 
-from sampan.lib.tar.file_entries import NANOS, find_kind, make_entry
+from sampan.lib.tar.file_entries import find_kind, make_entry
 from sampan.lib.tar.reader import Readable, TarEntry, TarKind
 from sampan.lib.tar.writer import TarWriter, Writable
+from sampan.lib.units import NANOS
 from sampan.linux.idmap import IdMap
 from sampan.store.trees.entry_owners import Change, from_machine
 from sampan.store.trees.members import OPAQUE_NAME, OPAQUE_XATTR, WHITEOUT_PREFIX

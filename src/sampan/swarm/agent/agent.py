@@ -17,9 +17,10 @@ from contextlib import aclosing
 from msgspec.structs import replace
 
 from sampan.errors import SampanError, Unavailable
-from sampan.lib.concurrency.clock import NANOS, Clock
+from sampan.lib.concurrency.clock import Clock
 from sampan.lib.log import fields
 from sampan.lib.structs import Collaborator
+from sampan.lib.units import NANOS
 from sampan.swarm.agent.executor import Executor
 from sampan.swarm.agent.link import ManagerLink, PeerManagers
 from sampan.swarm.agent.log_publisher import LogPublisher

@@ -10,8 +10,8 @@ from typing import Protocol, cast
 import msgspec
 from msgspec import field
 
-from sampan.lib.concurrency.clock import NANOS
 from sampan.lib.structs import Collaborator
+from sampan.lib.units import NANOS
 from sampan.swarm.dispatcher import routes
 from sampan.swarm.dispatcher.dispatcher import NodeDispatcher
 from sampan.swarm.dispatcher.logs import LogBroker

@@ -12,8 +12,9 @@ from collections.abc import Callable, Iterable
 from msgspec.structs import replace
 
 from sampan.errors import SampanError
-from sampan.lib.concurrency.clock import NANOS, Clock
+from sampan.lib.concurrency.clock import Clock
 from sampan.lib.log import fields
+from sampan.lib.units import NANOS
 from sampan.swarm.agent.executor import TaskUsage
 from sampan.swarm.agent.reports import Reports
 from sampan.swarm.agent.task_manager import TaskManager

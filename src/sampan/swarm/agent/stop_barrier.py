@@ -8,7 +8,8 @@ import asyncio
 from contextlib import suppress
 
 from sampan.errors import SampanError
-from sampan.lib.concurrency.clock import NANOS, Clock
+from sampan.lib.concurrency.clock import Clock
+from sampan.lib.units import NANOS
 from sampan.swarm.agent.link import ManagerLink
 from sampan.swarm.dispatcher.routes import SETTLED, Settled
 from sampan.swarm.model import Task

@@ -9,8 +9,9 @@ import logging
 from collections.abc import Awaitable, Callable
 
 from sampan.errors import Internal, SampanError
-from sampan.lib.concurrency.clock import NANOS, Clock
+from sampan.lib.concurrency.clock import Clock
 from sampan.lib.log import fields
+from sampan.lib.units import NANOS
 from sampan.swarm.agent import steps
 from sampan.swarm.agent.executor import ObservedTask, TaskController
 from sampan.swarm.agent.steps import TaskStep

@@ -18,7 +18,8 @@ from msgspec.structs import replace
 
 from sampan.errors import SampanError
 from sampan.lib import log
-from sampan.lib.concurrency.clock import NANOS, Clock
+from sampan.lib.concurrency.clock import Clock
+from sampan.lib.units import NANOS
 from sampan.swarm.allocator import subnets
 from sampan.swarm.allocator.addresses import AddressesExhausted, AddressPools, list_addresses
 from sampan.swarm.allocator.endpoints import (

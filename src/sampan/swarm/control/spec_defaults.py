@@ -2,7 +2,7 @@
 
 from msgspec.structs import replace
 
-from sampan.lib.go.gotime import NANOS
+from sampan.lib.units import NANOS
 from sampan.swarm.orchestrator.policies import JOBS, MONITOR_NS, RESTART_DELAY_NS, get_mode
 from sampan.wire.services import (
     DNSSettings,

@@ -12,8 +12,9 @@ from contextlib import suppress
 from typing import Protocol
 
 from sampan.errors import SampanError
-from sampan.lib.concurrency.clock import NANOS, Clock
+from sampan.lib.concurrency.clock import Clock
 from sampan.lib.structs import Collaborator
+from sampan.lib.units import NANOS
 from sampan.swarm.dispatcher.sessions import NodeSession
 
 PATIENCE_NS = 3 * NANOS

@@ -17,9 +17,10 @@ from contextlib import aclosing, suppress
 from msgspec.structs import replace
 
 from sampan.errors import SampanError, Unavailable
-from sampan.lib.concurrency.clock import NANOS, Clock
+from sampan.lib.concurrency.clock import Clock
 from sampan.lib.concurrency.tasks import tasks_beside
 from sampan.lib.log import fields
+from sampan.lib.units import NANOS
 from sampan.swarm.dispatcher.assignments import Assignments
 from sampan.swarm.dispatcher.barriers import Barriers, OtherNodes
 from sampan.swarm.dispatcher.registration import Registrar

@@ -12,8 +12,9 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Protocol
 
 from sampan.errors import SampanError
-from sampan.lib.concurrency.clock import NANOS, Clock
+from sampan.lib.concurrency.clock import Clock
 from sampan.lib.log import fields
+from sampan.lib.units import NANOS
 from sampan.swarm.dispatcher.dispatcher import get_period_ns
 from sampan.swarm.dispatcher.registration import Registrar
 from sampan.swarm.dispatcher.sessions import MISSED, measure_stall_ns

@@ -13,7 +13,8 @@ from msgspec import Struct, field
 from msgspec.structs import replace
 
 from sampan.errors import SampanError, Unavailable
-from sampan.lib.concurrency.clock import NANOS, Clock
+from sampan.lib.concurrency.clock import Clock
+from sampan.lib.units import NANOS
 from sampan.swarm.messages import TaskReport
 from sampan.swarm.model import Task
 from sampan.swarm.states import TaskState, can_become

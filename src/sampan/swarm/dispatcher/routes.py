@@ -12,7 +12,7 @@ from typing import Any
 import msgspec
 from aiohttp import web
 
-from sampan.lib.concurrency.clock import NANOS
+from sampan.lib.units import NANOS
 from sampan.swarm.dispatcher.barriers import PATIENCE_NS
 from sampan.swarm.dispatcher.dispatcher import NodeDispatcher
 from sampan.swarm.dispatcher.logs import LogBroker, NodeNotHere

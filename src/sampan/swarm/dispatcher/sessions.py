@@ -12,7 +12,8 @@ from collections import deque
 from collections.abc import AsyncGenerator
 
 from sampan.errors import NotFound
-from sampan.lib.concurrency.clock import NANOS, Clock
+from sampan.lib.concurrency.clock import Clock
+from sampan.lib.units import NANOS
 from sampan.swarm.dispatcher.assignments import Assignments
 from sampan.swarm.messages import Alive, Barrier, Down, Goodbye, ManagerAddresses, Myself, Welcome
 

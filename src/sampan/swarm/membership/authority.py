@@ -17,7 +17,7 @@ from functools import lru_cache
 from msgspec.structs import replace
 
 from sampan.errors import InvalidArgument, Unauthenticated
-from sampan.lib.go.gotime import NANOS
+from sampan.lib.units import NANOS
 from sampan.swarm import ca, tokens
 from sampan.swarm.ca import KeyPair, NodeSubject
 from sampan.swarm.control.refusals import Refused

@@ -7,7 +7,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from sampan.errors import InvalidArgument
-from sampan.lib.go.gotime import NANOS
+from sampan.lib.units import NANOS
 from sampan.swarm import ca, tokens
 from sampan.swarm.control.cluster import merge_specs
 from sampan.swarm.control.refusals import Refused

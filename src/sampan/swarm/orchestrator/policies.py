@@ -9,7 +9,7 @@ from enum import StrEnum
 
 from msgspec import Struct
 
-from sampan.lib.concurrency.clock import NANOS
+from sampan.lib.units import NANOS
 from sampan.swarm.model import Service
 from sampan.wire.services import (
     NetworkAttachmentConfig,

@@ -11,7 +11,8 @@ A service's history is at least one longer than its restart attempts: they are c
 
 from collections.abc import Iterable, Iterator
 
-from sampan.lib.concurrency.clock import NANOS, is_ahead
+from sampan.lib.concurrency.clock import is_ahead
+from sampan.lib.units import NANOS
 from sampan.swarm.model import Cluster, Node, Service, Task
 from sampan.swarm.orchestrator.policies import get_restart_policy, is_job
 from sampan.swarm.orchestrator.tasks import (

@@ -12,8 +12,9 @@ from msgspec.structs import replace
 
 from sampan.errors import SampanError, Unavailable
 from sampan.lib import log
-from sampan.lib.concurrency.clock import NANOS, Clock
+from sampan.lib.concurrency.clock import Clock
 from sampan.lib.concurrency.tasks import TaskGroup
+from sampan.lib.units import NANOS
 from sampan.swarm.model import Service, Task, UpdateStatus
 from sampan.swarm.orchestrator.policies import FailureAction, Order, Rollout, get_rollout
 from sampan.swarm.orchestrator.starter import TaskStarter

@@ -13,7 +13,8 @@ from collections.abc import Mapping, Sequence
 from msgspec import Struct
 from msgspec.structs import replace
 
-from sampan.lib.concurrency.clock import NANOS, is_ahead, is_recent
+from sampan.lib.concurrency.clock import is_ahead, is_recent
+from sampan.lib.units import NANOS
 from sampan.swarm.model import ScalingStatus
 
 NEAR = 0.1

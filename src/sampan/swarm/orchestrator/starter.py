@@ -14,7 +14,8 @@ from collections.abc import Iterable, Iterator
 
 from msgspec.structs import replace
 
-from sampan.lib.concurrency.clock import NANOS, Clock
+from sampan.lib.concurrency.clock import Clock
+from sampan.lib.units import NANOS
 from sampan.swarm.model import Node, Service, Task
 from sampan.swarm.orchestrator.policies import get_restart_policy, is_job
 from sampan.swarm.orchestrator.tasks import (

@@ -12,7 +12,7 @@ from collections import Counter
 from collections.abc import Iterable
 from typing import TypeVar
 
-from sampan.lib.concurrency.clock import NANOS
+from sampan.lib.units import NANOS
 from sampan.swarm.model import Node, Task
 from sampan.swarm.orchestrator.policies import HOST, get_protocol
 from sampan.swarm.orchestrator.tasks import is_on_node, is_wanted

@@ -5,7 +5,7 @@ import pytest
 from sampan.cli.building.attestations import list_attestations
 from sampan.cli.command import Exit
 from sampan.cli.commands.images.build import BUILD
-from sampan.cli.flags import parse
+from sampan.lib.text.flags import parse
 
 
 def wanted(line):

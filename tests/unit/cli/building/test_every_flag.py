@@ -8,7 +8,7 @@ from sampan.cli.building.request import list_outputs, make_request
 from sampan.cli.building.sources import LocalSources
 from sampan.cli.command import Exit
 from sampan.cli.commands.images.build import BUILD, _refuse_unbuilt
-from sampan.cli.flags import parse
+from sampan.lib.text.flags import parse
 
 VALUES = {
     "add-host": "a:1.2.3.4",

@@ -3,10 +3,10 @@ import shlex
 
 import pytest
 
-from sampan.cli.flags import FlagError, parse
 from sampan.cli.runflags.body import make_body
 from sampan.cli.runflags.table import SHARED
 from sampan.errors import InvalidArgument
+from sampan.lib.text.flags import FlagError, parse
 
 
 def body(line="", **proxies):

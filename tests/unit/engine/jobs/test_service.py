@@ -14,8 +14,8 @@ from sampan.engine.jobs.runner import JobMeans
 from sampan.engine.jobs.service import JobService
 from sampan.engine.jobs.spec import hash_spec
 from sampan.errors import AlreadyExists, Conflict, Internal, InvalidArgument, NotFound
-from sampan.lib.concurrency.clock import NANOS
 from sampan.lib.cron import parse_schedule
+from sampan.lib.units import NANOS
 from sampan.rpc import jobs
 from sampan.rpc.jobs import JobChoice, JobSchedule, JobSpec, JobTrigger, RunChoice
 from sampan.store.metadata import Documents

@@ -10,10 +10,10 @@ from sampan.hub.automation.webhooks.fairness import (
     AT_ONCE,
     PER_HOST,
     PER_OWNER,
-    SECOND_NS,
     DueDelivery,
     choose,
 )
+from sampan.lib.units import NANOS
 
 
 def _many(count, *, host="slow", owner=1, start=0):
@@ -68,7 +68,7 @@ async def test_thousands_for_a_slow_receiver_don_t_hide_the_others(world):
         world.add_repository("bob/app")
         world.hook("quick", "https://quick.example/")
         world.push("1")
-        world.now += 60 * SECOND_NS
+        world.now += 60 * NANOS
         for _ in range(3):
             await world.dispatcher.round(tasks)
             await asyncio.sleep(0.01)

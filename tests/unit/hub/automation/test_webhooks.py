@@ -15,10 +15,10 @@ from sampan.hub.accounts.permissions import Role
 from sampan.hub.automation import schema
 from sampan.hub.automation.webhooks import deliveries, hooks
 from sampan.hub.automation.webhooks.fairness import (
-    SECOND_NS,
     RetrySchedule,
 )
 from sampan.hub.db import schema as registry
+from sampan.lib.units import NANOS
 from unit.hub.automation.local_git import sign
 from unit.hub.automation.world import SEALER
 
@@ -70,7 +70,7 @@ def test_retries_go_on_over_restarts_and_success_is_recorded_once(world):
         assert len(world.got) == times[-1][1], "nothing before its time, restart or not"
         (delivery,) = world.deliveries(hook)
         world.now = delivery.next_try_ns
-    pauses = [(b[0] - a[0]) / SECOND_NS for a, b in pairwise(times)]
+    pauses = [(b[0] - a[0]) / NANOS for a, b in pairwise(times)]
     assert pauses == [10, 20, 40, 80]
     world.up = True
     for _ in range(5):
@@ -96,7 +96,7 @@ def test_a_crash_within_an_attempt_leads_to_another_with_the_same_id(world):
     world.write(deliveries.note_interrupted)
     world.rounds()
     assert not world.got, "not at once: a hub that crashes again and again hammers nobody"
-    world.now += 11 * SECOND_NS
+    world.now += 11 * NANOS
     world.rounds()
     (delivery,) = world.deliveries(hook)
     assert (delivery.state, delivery.attempts) == ("delivered", 2)
@@ -131,10 +131,10 @@ def test_giving_up_and_replaying(world):
 
 def test_pauses_grow_to_an_hour_and_vary():
     schedule = RetrySchedule()
-    pauses = [schedule.pause_ns(n, 0.5) // SECOND_NS for n in (1, 2, 9, 10, 15)]
+    pauses = [schedule.pause_ns(n, 0.5) // NANOS for n in (1, 2, 9, 10, 15)]
     assert pauses == [10, 20, 2560, 3600, 3600]
-    assert schedule.pause_ns(1, 0) == 8 * SECOND_NS
-    assert schedule.pause_ns(1, 1) == 12 * SECOND_NS
+    assert schedule.pause_ns(1, 0) == 8 * NANOS
+    assert schedule.pause_ns(1, 1) == 12 * NANOS
 
 
 async def test_a_slow_receiver_holds_nobody_up(world):
@@ -157,7 +157,7 @@ async def test_a_slow_receiver_holds_nobody_up(world):
         world.push("1")
         await world.dispatcher.round(tasks)
         world.push("2")
-        world.now += 60 * SECOND_NS
+        world.now += 60 * NANOS
         await world.dispatcher.round(tasks)
         await quick.wait()
         release.set()
@@ -188,7 +188,7 @@ def test_old_deliveries_go(world, monkeypatch):
     monkeypatch.setattr(deliveries, "KEPT", 3)
     hook, _ = world.hook()
     for number in range(6):
-        world.now += SECOND_NS
+        world.now += NANOS
         world.push(str(number))
         world.rounds()
     assert [each.tag for each in world.deliveries(hook)] == ["5", "4", "3", "2"]
@@ -206,7 +206,7 @@ def test_a_webhook_is_silent_while_its_maker_may_not_change_the_repository(world
     world.let("bob", None)
     world.up = True
     world.push("2")
-    world.now += 60 * SECOND_NS
+    world.now += 60 * NANOS
     world.rounds()
     world.rounds()
     assert len(world.got) == 1, "neither of the next push, nor what waited for its next try"
@@ -218,8 +218,8 @@ def test_a_webhook_is_silent_while_its_maker_may_not_change_the_repository(world
 
 
 def test_deliveries_follow_the_corrected_clock(world):
-    month_ns = 30 * 86400 * SECOND_NS
-    world.now = 1417566161 * SECOND_NS  # of the pushes
+    month_ns = 30 * 86400 * NANOS
+    world.now = 1417566161 * NANOS  # of the pushes
     world.hook()
     world.push()
     world.now, world.up = world.now + month_ns, False

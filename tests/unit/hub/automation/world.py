@@ -11,11 +11,12 @@ from sampan.hub.automation.outgoing import PostOutcome
 from sampan.hub.automation.sealing import SecretSealer
 from sampan.hub.automation.webhooks import deliveries, hooks
 from sampan.hub.automation.webhooks.dispatch import WebhookDispatcher
-from sampan.hub.automation.webhooks.fairness import SECOND_NS, RetrySchedule
+from sampan.hub.automation.webhooks.fairness import RetrySchedule
 from sampan.hub.config import HubConfig
 from sampan.hub.db import schema as registry
 from sampan.hub.tables import open_database
 from sampan.lib.concurrency.workers import Workers
+from sampan.lib.units import NANOS
 from unit.hub.running import Transactions, prepare_root, shown_repository
 
 SEALER = SecretSealer(Fernet.generate_key())
@@ -80,7 +81,7 @@ class World(Transactions):
 
     def push(self, *tags):
         event = {"digest": "sha256:x", "media_type": "m", "pusher": "alice"}
-        event |= {"repository_id": self.repository_id, "time_ns": 1417566161 * SECOND_NS}
+        event |= {"repository_id": self.repository_id, "time_ns": 1417566161 * NANOS}
         rows = [event | {"tag": tag} for tag in tags or ["latest"]]
         self.execute(insert(registry.push_events).values(rows))
 

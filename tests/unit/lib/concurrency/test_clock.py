@@ -2,8 +2,9 @@
 
 import pytest
 
-from sampan.lib.concurrency.clock import NANOS, correct_due, is_ahead
+from sampan.lib.concurrency.clock import correct_due, is_ahead
 from sampan.lib.cron import parse_schedule
+from sampan.lib.units import NANOS
 
 MINUTE = 60 * NANOS
 HOUR, DAY = 60 * MINUTE, 1440 * MINUTE

@@ -1,6 +1,7 @@
 import pytest
 
 from sampan.lib.go import gotime
+from sampan.lib.units import NANOS
 
 
 @pytest.mark.parametrize(
@@ -19,11 +20,11 @@ def test_format_and_parse_are_inverse(moment, text):
 
 def test_offsets_are_converted():
     assert gotime.parse_ns("1970-01-01T01:00:00+01:00") == 0
-    assert gotime.parse_ns("1970-01-01T01") == 3600 * gotime.NANOS
-    assert gotime.parse_ns("1970-01-01T00:00:00-00:30") == 1800 * gotime.NANOS
+    assert gotime.parse_ns("1970-01-01T01") == 3600 * NANOS
+    assert gotime.parse_ns("1970-01-01T00:00:00-00:30") == 1800 * NANOS
 
 
 def test_moments_take_seconds_durations_and_dates():
     assert gotime.parse_moment_ns("12.5") == 12_500_000_000
-    assert gotime.parse_moment_ns("1h", now=7200 * gotime.NANOS) == 3600 * gotime.NANOS
-    assert gotime.parse_moment_ns("1970-01-02") == 86400 * gotime.NANOS
+    assert gotime.parse_moment_ns("1h", now=7200 * NANOS) == 3600 * NANOS
+    assert gotime.parse_moment_ns("1970-01-02") == 86400 * NANOS

@@ -8,7 +8,7 @@ import re
 import pytest
 
 from sampan.errors import SampanError
-from sampan.lib.go.gotime import NANOS
+from sampan.lib.units import NANOS
 from sampan.swarm.control.control import ManagerApi
 from sampan.swarm.model import Cluster, Network, Service
 from sampan.swarm.store.interface import Create

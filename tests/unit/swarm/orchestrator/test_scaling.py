@@ -6,7 +6,7 @@ from random import Random
 import pytest
 from msgspec.structs import replace
 
-from sampan.lib.concurrency.clock import NANOS
+from sampan.lib.units import NANOS
 from sampan.swarm.model import ScalingStatus
 from sampan.swarm.orchestrator.autoscaler import Autoscaler, describe_loads
 from sampan.swarm.orchestrator.policies import get_replicas

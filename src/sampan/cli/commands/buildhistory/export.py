@@ -17,9 +17,9 @@ from sampan.cli.commands.buildhistory.attachments import list_attachments, read_
 from sampan.cli.commands.buildhistory.records import find_record, list_records
 from sampan.cli.commands.buildx.common import COMMON, check_builder
 from sampan.cli.context import Context
-from sampan.cli.flags import Flag, Flags
 from sampan.cli.hints import Document
 from sampan.lib.jsontext import encode, encode_indented
+from sampan.lib.text.flags import Flag, Flags
 from sampan.oci.digest import sha256_of
 from sampan.oci.mediatypes import OCI_INDEX, OCI_MANIFEST
 from sampan.oci.platform import host_platform

@@ -6,10 +6,10 @@ from sampan.cli.commands.buildhistory.document import describe, drop_empty
 from sampan.cli.commands.buildhistory.records import find_record, format_duration
 from sampan.cli.commands.buildx.common import COMMON, check_builder
 from sampan.cli.context import Context
-from sampan.cli.flags import Flag, Flags
 from sampan.cli.hints import Document, Iterator, Sequence
 from sampan.client.buildkit.calls import CONTROL, ask_for_each
 from sampan.lib.jsontext import encode_indented
+from sampan.lib.text.flags import Flag, Flags
 from sampan.wire.buildkit.common import Status
 from sampan.wire.buildkit.control import StatusRequest, StatusResponse
 from sampan.wire.buildkit.history import HistoryRecord

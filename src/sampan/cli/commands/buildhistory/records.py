@@ -16,7 +16,8 @@ from sampan.cli.context import Context
 from sampan.cli.hints import Callable
 from sampan.client.buildkit.calls import CONTROL, ask
 from sampan.lib.go.goduration import parse_duration_ns
-from sampan.lib.go.gotime import NANOS, now_ns, parse_ns
+from sampan.lib.go.gotime import now_ns, parse_ns
+from sampan.lib.units import NANOS
 from sampan.wire.buildkit.common import Code, Timestamp
 from sampan.wire.buildkit.history import (
     HistoryEvent,

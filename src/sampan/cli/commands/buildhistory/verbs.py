@@ -16,13 +16,14 @@ from sampan.cli.commands.buildhistory.records import (
 )
 from sampan.cli.commands.buildx.common import COMMON, check_builder
 from sampan.cli.context import Context
-from sampan.cli.flags import Flag, Flags
 from sampan.cli.hints import Any
 from sampan.cli.human import format_age
 from sampan.cli.output import Listing
 from sampan.client.buildkit.calls import CONTROL, ask, ask_for_each
-from sampan.lib.go.gotime import NANOS, format_ns
+from sampan.lib.go.gotime import format_ns
 from sampan.lib.jsontext import encode
+from sampan.lib.text.flags import Flag, Flags
+from sampan.lib.units import NANOS
 from sampan.rpc.calls import CallFailed
 from sampan.wire.buildkit.common import Empty
 from sampan.wire.buildkit.control import StatusRequest, StatusResponse

@@ -25,10 +25,10 @@ from sampan.cli.building.sources import REMOTE
 from sampan.cli.command import Command, Exit
 from sampan.cli.commands.buildx.common import COMMON, check_builder
 from sampan.cli.context import Context
-from sampan.cli.flags import Flag, Flags, parse
 from sampan.cli.hints import Any, Mapping
 from sampan.errors import Unsupported
 from sampan.lib.jsontext import decode, encode_indented
+from sampan.lib.text.flags import Flag, Flags, parse
 from sampan.lib.text.textfile import NotText, decode_text
 from sampan.oci.platform import host_platform
 

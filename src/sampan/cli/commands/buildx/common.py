@@ -1,8 +1,8 @@
 """Flags of all `buildx` verbs, which may also come first: `buildx --builder x build .`"""
 
 from sampan.cli.context import Context
-from sampan.cli.flags import Flag, Flags, parse
 from sampan.cli.hints import Sequence
+from sampan.lib.text.flags import Flag, Flags, parse
 
 DEBUG = Flag("-D, --debug", "No effect: messages are whole already", hidden=True)
 BUILDER = Flag("--builder string", "Name of the builder: all are the engine's own")

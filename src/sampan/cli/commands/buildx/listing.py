@@ -4,10 +4,10 @@ from sampan.cli.command import Command
 from sampan.cli.commands.buildx.common import COMMON, TIMEOUT
 from sampan.cli.commands.buildx.instances import DEFAULT, DEFAULT_DRIVER, Builders
 from sampan.cli.context import Context
-from sampan.cli.flags import Flag, Flags
 from sampan.cli.hints import Any
 from sampan.cli.output import Listing
 from sampan.lib.jsontext import encode
+from sampan.lib.text.flags import Flag, Flags
 from sampan.wire.versions import BUILDKIT_VERSION
 
 Builder = dict[str, Any]

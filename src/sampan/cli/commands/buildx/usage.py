@@ -3,12 +3,12 @@
 from sampan.cli.command import Command
 from sampan.cli.commands.buildx.common import COMMON, TIMEOUT, check_builder
 from sampan.cli.context import Context
-from sampan.cli.flags import Flag, Flags
 from sampan.cli.hints import Any
 from sampan.cli.human import format_age
 from sampan.cli.output import Listing
-from sampan.lib.go.gotime import NANOS, format_ns, parse_ns
-from sampan.lib.units import human_size
+from sampan.lib.go.gotime import format_ns, parse_ns
+from sampan.lib.text.flags import Flag, Flags
+from sampan.lib.units import NANOS, human_size
 
 Item = dict[str, Any]
 

@@ -7,8 +7,8 @@ from sampan.cli.commands.buildx.common import COMMON, TIMEOUT
 from sampan.cli.commands.buildx.instances import Builders
 from sampan.cli.context import Context
 from sampan.cli.each import for_each
-from sampan.cli.flags import Flag, Flags
 from sampan.lib.release import RELEASE
+from sampan.lib.text.flags import Flag, Flags
 
 BUILDX_VERSION = "v0.29.1"  # the release with these commands and flags; scripts compare it
 DRIVERS = ("docker", "docker-container")

@@ -9,9 +9,9 @@ from sampan.cli.commands.compose.main import INDEX, Verb
 from sampan.cli.commands.compose.selection import list_service_containers
 from sampan.cli.commands.containers.cp import CP as CONTAINER_CP
 from sampan.cli.commands.containers.cp_paths import split_spec
-from sampan.cli.flags import Flag, Flags
 from sampan.compose.apply.progress import StepReporter
 from sampan.compose.plan.observe import ObservedContainer
+from sampan.lib.text.flags import Flag, Flags
 
 
 def _find_container(context: ComposeContext, service: str, index: int) -> ObservedContainer:

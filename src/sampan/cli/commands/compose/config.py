@@ -11,7 +11,6 @@ from typing import Any
 
 from sampan.cli.command import Exit
 from sampan.cli.commands.compose.main import Verb
-from sampan.cli.flags import Flag
 from sampan.cli.output import align
 from sampan.compose.apply.translate import name_image
 from sampan.compose.load.consistency import check_names
@@ -23,6 +22,7 @@ from sampan.compose.model.render import render_project
 from sampan.compose.plan.ordering import order_services
 from sampan.lib.jsontext import decode
 from sampan.lib.records import replace
+from sampan.lib.text.flags import Flag
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -30,9 +30,9 @@ if TYPE_CHECKING:
 
     from sampan.cli.commands.compose.context import ComposeContext
     from sampan.cli.context import Context
-    from sampan.cli.flags import Flags
     from sampan.compose.load.load import LoadOptions
     from sampan.compose.model.model import ComposeService, Project
+    from sampan.lib.text.flags import Flags
 
 COLUMN = 20
 _LISTS = (  # the first that is asked for counts

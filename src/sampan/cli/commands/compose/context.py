@@ -22,10 +22,10 @@ if TYPE_CHECKING:
 
     from sampan.cli.commands.compose.display import StepDisplay
     from sampan.cli.context import Context
-    from sampan.cli.flags import Flags
     from sampan.compose.api import EngineApi
     from sampan.compose.load.load import LoadOptions
     from sampan.compose.model.model import Project
+    from sampan.lib.text.flags import Flags
 
 PARALLEL_VARIABLE = "COMPOSE_PARALLEL_LIMIT"
 ALWAYS, NEVER = "always", "never"

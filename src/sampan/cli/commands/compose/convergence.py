@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from sampan.cli.command import Exit
 from sampan.cli.commands.compose.main import CHANGES_STATUS
-from sampan.cli.flags import Flag, Flags
 from sampan.compose.apply.apply import Apply, ApplyOptions
 from sampan.compose.load.consistency import check_names
 from sampan.compose.plan.convergence import Convergence, UpOptions
 from sampan.compose.plan.images import ImageChoice
 from sampan.compose.plan.ordering import scale_services
 from sampan.compose.plan.plan import PlanOptions, Recreate
+from sampan.lib.text.flags import Flag, Flags
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -18,9 +18,9 @@ if TYPE_CHECKING:
 
     from sampan.cli.commands.compose.context import ComposeContext
     from sampan.cli.commands.compose.display import StepDisplay
-    from sampan.cli.flags import Flags
     from sampan.compose.model.model import Project
     from sampan.compose.plan.actions import ProjectPlan
+    from sampan.lib.text.flags import Flags
 
 PULL_POLICIES = frozenset({"always", "missing", "never", "build", "policy", ""})
 RECORDED = {"compose up": "up", "compose scale": "scale"}  # in the project's history

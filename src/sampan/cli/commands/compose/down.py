@@ -5,7 +5,6 @@ from sampan.cli.commands.compose.context import ComposeContext
 from sampan.cli.commands.compose.convergence import should_remove_orphans
 from sampan.cli.commands.compose.main import CHANGES_STATUS, Verb
 from sampan.cli.commands.compose.selection import check_services
-from sampan.cli.flags import Flag, Flags
 from sampan.compose.apply.lifecycle import ProjectContainerVerbs
 from sampan.compose.model.model import Project
 from sampan.compose.plan.down import (
@@ -17,6 +16,7 @@ from sampan.compose.plan.down import (
     is_selected,
     plan_down,
 )
+from sampan.lib.text.flags import Flag, Flags
 
 
 def run_compose_down(context: ComposeContext, flags: Flags, names: list[str]) -> int:

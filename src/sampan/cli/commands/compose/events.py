@@ -6,15 +6,15 @@ from typing import Any
 from sampan.cli.commands.compose.context import ComposeContext
 from sampan.cli.commands.compose.main import Verb
 from sampan.cli.commands.compose.selection import check_services
-from sampan.cli.flags import Flag, Flags
 from sampan.client.api import encode_filters
 from sampan.compose.model.labels import ONEOFF, PROJECT, SERVICE
 from sampan.lib.jsontext import encode
+from sampan.lib.text.flags import Flag, Flags
+from sampan.lib.units import NANOS
 
 Event = dict[str, Any]
 
 HIDDEN = "com.docker.compose."
-NANOS = 10**9
 
 
 def _list_public_attributes(event: Event) -> dict[str, str]:

@@ -8,7 +8,7 @@ from sampan.cli.commands.compose.context import ComposeContext
 from sampan.cli.commands.compose.main import INDEX, Verb
 from sampan.cli.commands.compose.selection import find_running_container
 from sampan.cli.commands.containers.exec import run_process
-from sampan.cli.flags import Flag, Flags
+from sampan.lib.text.flags import Flag, Flags
 
 
 def run_compose_exec(context: ComposeContext, flags: Flags, words: list[str]) -> int:

@@ -18,7 +18,6 @@ from types import FrameType
 from sampan.cli.commands.compose.context import ComposeContext
 from sampan.cli.commands.compose.convergence import make_convergence, plan_jobs, print_warnings
 from sampan.cli.commands.compose.main import INTERRUPTED
-from sampan.cli.flags import Flags
 from sampan.client.api import Hijacked
 from sampan.compose.api import Query
 from sampan.compose.apply.apply import Apply
@@ -38,6 +37,7 @@ from sampan.compose.plan.actions import ActionKind, ProjectPlan
 from sampan.compose.plan.convergence import UpOptions
 from sampan.compose.plan.observe import ObservedContainer, list_containers, strip_project
 from sampan.errors import SampanError
+from sampan.lib.text.flags import Flags
 
 GRACE_S = 0.7  # a restart by hand: the start follows the end at once
 JOIN_S = 2.0

@@ -2,11 +2,11 @@
 
 from sampan.cli.commands.compose.context import ComposeContext
 from sampan.cli.commands.compose.main import CHANGES_STATUS, Verb
-from sampan.cli.flags import Flag, Flags
 from sampan.cli.human import format_age, shorten_id
 from sampan.cli.output import align
 from sampan.compose.api import Json
 from sampan.compose.apply.rollback import Rollback, group_by_service
+from sampan.lib.text.flags import Flag, Flags
 
 
 def _describe_image(former: Json) -> str:

@@ -9,7 +9,6 @@ from sampan.cli.command import Exit
 from sampan.cli.commands.compose.context import ComposeContext
 from sampan.cli.commands.compose.main import CHANGES_STATUS, Verb
 from sampan.cli.commands.compose.selection import list_service_containers, load_known_project
-from sampan.cli.flags import Flag, Flags
 from sampan.compose.apply.apply import Apply, ApplyOptions
 from sampan.compose.apply.conditions import ConditionWaiter
 from sampan.compose.apply.containers import ProjectContainers
@@ -19,6 +18,7 @@ from sampan.compose.model.model import Project
 from sampan.compose.plan.convergence import wait_running
 from sampan.compose.plan.observe import ObservedContainer, ObservedProject, list_containers
 from sampan.compose.plan.plan import plan_starts
+from sampan.lib.text.flags import Flag, Flags
 
 TIMEOUT = Flag("-t, --timeout int", "Specify a shutdown timeout in seconds")
 

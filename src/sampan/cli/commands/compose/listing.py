@@ -9,7 +9,6 @@ from sampan.cli.commands.compose.context import ComposeContext
 from sampan.cli.commands.compose.main import Verb
 from sampan.cli.commands.compose.selection import list_service_containers
 from sampan.cli.commands.volumes.listing import make_listing as make_volume_listing
-from sampan.cli.flags import Flag, Flags
 from sampan.cli.human import format_age, format_size, parse_seconds, shorten_id
 from sampan.cli.output import align
 from sampan.cli.references import shorten_name, split_reference
@@ -17,6 +16,7 @@ from sampan.compose.apply.parallel import gather
 from sampan.compose.model.labels import CONFIG_FILES, PROJECT, VOLUME
 from sampan.compose.plan.observe import ObservedContainer, read_container, read_image
 from sampan.lib.jsontext import encode
+from sampan.lib.text.flags import Flag, Flags
 
 WIDTH = 20
 GAP = 3

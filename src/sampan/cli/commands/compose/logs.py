@@ -6,7 +6,6 @@ from sampan.cli.commands.compose.context import ComposeContext
 from sampan.cli.commands.compose.foreground import GRACE_S, OutputThread, start_reader
 from sampan.cli.commands.compose.main import INDEX, Verb
 from sampan.cli.commands.compose.selection import list_service_containers
-from sampan.cli.flags import Flag, Flags
 from sampan.client.errors import EngineError
 from sampan.compose.api import Query
 from sampan.compose.apply.logs import LogPrinter, make_logs_query
@@ -17,6 +16,7 @@ from sampan.compose.apply.monitor import (
     has_ended_for_good,
 )
 from sampan.compose.plan.observe import ObservedContainer
+from sampan.lib.text.flags import Flag, Flags
 
 NOT_IMPLEMENTED = 501  # the logging driver keeps nothing here
 

@@ -14,7 +14,7 @@ import signal
 import sys
 
 from sampan.cli.command import PROGRAM, Command, Exit
-from sampan.cli.flags import Flag, FlagError, parse
+from sampan.lib.text.flags import Flag, FlagError, parse
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 
     from sampan.cli.commands.compose.context import ComposeContext
     from sampan.cli.context import Context
-    from sampan.cli.flags import Flags
+    from sampan.lib.text.flags import Flags
 
 CHANGES_STATUS = 2  # of a dry run that found something to do
 INTERRUPTED = 130

@@ -14,12 +14,12 @@ from sampan.cli.commands.containers.listing import (
     format_networks,
     format_ports,
 )
-from sampan.cli.flags import Flag, Flags
 from sampan.cli.human import format_age, format_labels, format_local_time, format_size, shorten_id
 from sampan.cli.output import Listing
 from sampan.compose.model.labels import ENGINE, HOOK, ONEOFF, PROJECT, SERVICE
 from sampan.compose.plan.observe import read_container
 from sampan.errors import InvalidArgument
+from sampan.lib.text.flags import Flag, Flags
 
 Item = dict[str, Any]
 

@@ -9,7 +9,6 @@ from sampan.cli.commands.compose.context import ComposeContext
 from sampan.cli.commands.compose.convergence import converge, read_up_options
 from sampan.cli.commands.compose.display import StepDisplay
 from sampan.cli.commands.compose.main import Verb
-from sampan.cli.flags import Flag, Flags
 from sampan.compose.apply.apply import Apply
 from sampan.compose.apply.conditions import ConditionWaiter
 from sampan.compose.apply.hooks import run_hooks
@@ -29,6 +28,7 @@ from sampan.compose.plan.observe import observe_images
 from sampan.compose.plan.ordering import order_services
 from sampan.errors import SampanError
 from sampan.lib.records import replace
+from sampan.lib.text.flags import Flag, Flags
 
 CHANGES = (  # of a container: a scheduled job can't have them
     *("cap-add", "cap-drop", "entrypoint", "env", "env-from-file", "label", "name", "publish"),

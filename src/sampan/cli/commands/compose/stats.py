@@ -6,10 +6,10 @@ from sampan.cli.command import Exit
 from sampan.cli.commands.compose.main import Verb
 from sampan.cli.commands.compose.selection import list_service_containers
 from sampan.cli.commands.containers import stats
-from sampan.cli.flags import Flag
 from sampan.cli.output import Listing
 from sampan.compose.model.labels import PROJECT
 from sampan.compose.plan.observe import read_container
+from sampan.lib.text.flags import Flag
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from typing import Any
 
     from sampan.cli.commands.compose.context import ComposeContext
-    from sampan.cli.flags import Flags
+    from sampan.lib.text.flags import Flags
 
 
 class ProjectSums(Listing):

@@ -8,18 +8,18 @@ from sampan.cli.command import Exit
 from sampan.cli.commands.compose.image_provider import CliImages, read_progress
 from sampan.cli.commands.compose.main import Verb
 from sampan.cli.commands.images.transfer import request_push
-from sampan.cli.flags import Flag
 from sampan.cli.references import split_reference
 from sampan.compose.apply.parallel import gather
 from sampan.compose.apply.progress import StepReporter
 from sampan.compose.model.model import ComposeService
 from sampan.errors import SampanError
+from sampan.lib.text.flags import Flag
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from sampan.cli.commands.compose.context import ComposeContext
     from sampan.cli.commands.compose.display import StepDisplay
-    from sampan.cli.flags import Flags
+    from sampan.lib.text.flags import Flags
 
 MUST_BUILD = "WARNING: Some service image(s) must be built from source by running:"
 POLICIES = frozenset({"", "missing", "always"})

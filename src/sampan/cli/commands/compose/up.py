@@ -12,12 +12,12 @@ from sampan.cli.commands.compose.convergence import (
     read_up_options,
 )
 from sampan.cli.commands.compose.main import Verb
-from sampan.cli.flags import Flag, Flags
 from sampan.compose.model.model import Project
 from sampan.compose.plan.convergence import UpOptions, wait_running
 from sampan.compose.plan.ordering import scale_services
 from sampan.errors import Unsupported
 from sampan.lib.records import replace
+from sampan.lib.text.flags import Flag, Flags
 
 ABORTS = ("abort-on-container-exit", "abort-on-container-failure", "exit-code-from")
 

@@ -4,10 +4,10 @@ import sys
 
 from sampan.cli.commands.compose.context import ComposeContext
 from sampan.cli.commands.compose.main import Verb
-from sampan.cli.flags import Flag, Flags
 from sampan.compose.model.labels import COMPOSE_VERSION
 from sampan.lib.jsontext import encode
 from sampan.lib.release import RELEASE
+from sampan.lib.text.flags import Flag, Flags
 
 
 def run_compose_version(context: ComposeContext, flags: Flags, _words: list[str]) -> None:

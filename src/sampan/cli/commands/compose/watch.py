@@ -13,7 +13,6 @@ from sampan.cli.commands.compose.convergence import (
 )
 from sampan.cli.commands.compose.display import StepDisplay
 from sampan.cli.commands.compose.main import Verb
-from sampan.cli.flags import Flag, Flags
 from sampan.client.api import encode_filters
 from sampan.compose.apply.hooks import run_hooks
 from sampan.compose.apply.lifecycle import ProjectContainerVerbs
@@ -30,6 +29,7 @@ from sampan.compose.plan.images import ImageChoice
 from sampan.compose.plan.observe import ObservedContainer, list_containers
 from sampan.errors import SampanError, Unsupported
 from sampan.lib.records import replace
+from sampan.lib.text.flags import Flag, Flags
 from sampan.linux.treewatch import TreeWatch
 
 QUIET_S = 0.3  # changes come in bursts: one reaction a burst

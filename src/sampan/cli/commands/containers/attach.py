@@ -4,9 +4,9 @@ from sampan.cli.attachment import Detached, ExitWait, stay_attached
 from sampan.cli.command import Command, Exit, check_terminal
 from sampan.cli.commands.containers.lifecycle import container_path
 from sampan.cli.context import Context
-from sampan.cli.flags import Flag, Flags
 from sampan.cli.hints import Any
 from sampan.client.exchange import quote
+from sampan.lib.text.flags import Flag, Flags
 
 
 def _check_running(inspected: dict[str, Any]) -> None:

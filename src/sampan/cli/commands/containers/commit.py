@@ -2,8 +2,8 @@
 
 from sampan.cli.command import Command, Exit
 from sampan.cli.context import Context
-from sampan.cli.flags import Flag, Flags
 from sampan.cli.references import split_reference
+from sampan.lib.text.flags import Flag, Flags
 
 
 def run_commit(context: Context, flags: Flags, words: list[str]) -> None:

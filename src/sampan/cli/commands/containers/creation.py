@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from typing import Any
 
     from sampan.cli.context import Context
-    from sampan.cli.flags import Flags
+    from sampan.lib.text.flags import Flags
 
 ALWAYS, MISSING, NEVER = "always", "missing", "never"
 BAD_FLAGS_STATUS = 125

@@ -6,9 +6,9 @@ from sampan.cli.attachment import AttachSession, Detached
 from sampan.cli.command import Command, check_terminal
 from sampan.cli.commands.containers.lifecycle import container_path
 from sampan.cli.context import Context
-from sampan.cli.flags import Flag, Flags
 from sampan.cli.runflags.checks import parse_env as check_env
 from sampan.client.api import Client
+from sampan.lib.text.flags import Flag, Flags
 
 
 def _read_environment(flags: Flags) -> list[str] | None:

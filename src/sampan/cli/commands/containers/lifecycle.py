@@ -5,9 +5,9 @@ from _collections_abc import Callable
 from sampan.cli.command import Command
 from sampan.cli.context import Context
 from sampan.cli.each import for_each
-from sampan.cli.flags import Flag, Flags
 from sampan.client.errors import EngineError
 from sampan.client.exchange import quote
+from sampan.lib.text.flags import Flag, Flags
 
 NAMES = "[OPTIONS] CONTAINER [CONTAINER...]"
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from sampan.cli.command import Command
 from sampan.cli.context import Context
-from sampan.cli.flags import Flag, Flags
 from sampan.cli.human import (
     format_age,
     format_labels,
@@ -18,6 +17,7 @@ from sampan.cli.human import (
 from sampan.cli.output import Listing
 from sampan.client.api import encode_filters
 from sampan.lib.jsontext import encode
+from sampan.lib.text.flags import Flag, Flags
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:

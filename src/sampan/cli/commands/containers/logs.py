@@ -3,9 +3,9 @@
 from sampan.cli.command import Command
 from sampan.cli.commands.containers.lifecycle import container_path
 from sampan.cli.context import Context
-from sampan.cli.flags import Flag, Flags
 from sampan.cli.streams import copy_output
 from sampan.errors import InvalidArgument
+from sampan.lib.text.flags import Flag, Flags
 
 
 def run_logs(context: Context, flags: Flags, names: list[str]) -> None:

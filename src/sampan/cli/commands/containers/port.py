@@ -4,7 +4,7 @@ from sampan.cli.command import Command, Exit
 from sampan.cli.commands.containers.lifecycle import container_path
 from sampan.cli.commands.containers.listing import format_binding
 from sampan.cli.context import Context
-from sampan.cli.flags import Flags
+from sampan.lib.text.flags import Flags
 
 
 def _make_sort_key(port: str) -> tuple[int, str]:

@@ -13,10 +13,10 @@ from sampan.cli.commands.containers.creation import (
     make_create_body,
     make_usage_error,
 )
-from sampan.cli.flags import Flag
 from sampan.cli.runflags.table import SHARED
 from sampan.client.errors import EngineError
 from sampan.errors import SampanError
+from sampan.lib.text.flags import Flag
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     from sampan.cli.attachment import ExitWait
     from sampan.cli.commands.containers.attended import SingleRequestRun
     from sampan.cli.context import Context
-    from sampan.cli.flags import Flags
+    from sampan.lib.text.flags import Flags
 
 FAILURE_STATUS = 125
 NOT_FOUND_STATUS = 127

@@ -4,8 +4,8 @@ from sampan.cli.attachment import Detached, stay_attached
 from sampan.cli.command import Command, Exit, check_terminal
 from sampan.cli.commands.containers.lifecycle import container_path
 from sampan.cli.context import Context
-from sampan.cli.flags import Flag, Flags
 from sampan.errors import SampanError
+from sampan.lib.text.flags import Flag, Flags
 
 
 def _start_all(context: Context, names: list[str]) -> int:

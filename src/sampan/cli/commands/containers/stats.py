@@ -7,10 +7,10 @@ import time
 
 from sampan.cli.command import Command
 from sampan.cli.commands.containers.lifecycle import container_path
-from sampan.cli.flags import Flag
 from sampan.cli.human import format_size, shorten_id
 from sampan.cli.output import Listing
 from sampan.errors import SampanError
+from sampan.lib.text.flags import Flag
 from sampan.lib.units import binary_size
 
 TYPE_CHECKING = False
@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from typing import Any
 
     from sampan.cli.context import Context
-    from sampan.cli.flags import Flags
+    from sampan.lib.text.flags import Flags
 
     Sample = dict[str, Any]
 

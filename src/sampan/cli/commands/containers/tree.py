@@ -5,8 +5,8 @@ import sys
 from sampan.cli.command import Command, Exit
 from sampan.cli.commands.containers.lifecycle import container_path
 from sampan.cli.context import Context
-from sampan.cli.flags import Flag, Flags
 from sampan.cli.output import align
+from sampan.lib.text.flags import Flag, Flags
 
 _KINDS = ("C", "A", "D")
 TOP_MIN_WIDTH = 20

@@ -4,8 +4,8 @@ from sampan.cli.command import Command, Exit
 from sampan.cli.commands.containers.lifecycle import container_path
 from sampan.cli.context import Context
 from sampan.cli.each import for_each
-from sampan.cli.flags import Flag, Flags
 from sampan.cli.runflags.checks import parse_restart_policy
+from sampan.lib.text.flags import Flag, Flags
 
 NUMBERS = {
     "blkio-weight": "BlkioWeight",

@@ -13,8 +13,8 @@ from sampan.cli.command import Command, Exit
 from sampan.cli.config import DEFAULT_CONTEXT
 from sampan.cli.context import Context
 from sampan.cli.contexts import StoredContext, check_name, decode_values, read_context
-from sampan.cli.flags import Flags
 from sampan.lib.jsontext import NotJson, encode
+from sampan.lib.text.flags import Flags
 
 META = "meta.json"
 TLS = "tls/"

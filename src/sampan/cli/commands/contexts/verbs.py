@@ -7,9 +7,9 @@ from sampan.cli.config import DEFAULT_CONTEXT
 from sampan.cli.context import Context
 from sampan.cli.contexts import ENGINE, TLS_NAMES, StoredContext, check_name, read_context
 from sampan.cli.each import for_each
-from sampan.cli.flags import Flag, Flags
 from sampan.cli.hints import Any
 from sampan.client.transport import EngineAddress
+from sampan.lib.text.flags import Flag, Flags
 
 DEFAULT_DESCRIPTION = "Current DOCKER_HOST based configuration"
 IN_MEMORY = "<IN MEMORY>"

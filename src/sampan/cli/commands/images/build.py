@@ -6,9 +6,9 @@ from sampan.cli.building.limits import LIMIT_FLAGS
 from sampan.cli.command import Command, Exit
 from sampan.cli.commands.buildx.common import BUILDER, DEBUG, check_builder
 from sampan.cli.context import Context
-from sampan.cli.flags import Flag, Flags
 from sampan.cli.references import BadReference, split_reference
 from sampan.cli.runflags import checks
+from sampan.lib.text.flags import Flag, Flags
 
 
 def _refuse_unbuilt(flags: Flags) -> None:

@@ -2,11 +2,11 @@
 
 from sampan.cli.command import Command
 from sampan.cli.context import Context
-from sampan.cli.flags import Flag, Flags
 from sampan.cli.hints import Any
 from sampan.cli.human import format_age, format_local_time, format_size, shorten_id
 from sampan.cli.output import Listing
 from sampan.client.api import encode_filters
+from sampan.lib.text.flags import Flag, Flags
 from sampan.lib.units import human_size
 
 Item = dict[str, Any]

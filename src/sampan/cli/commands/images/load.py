@@ -5,9 +5,9 @@ import sys
 from sampan.cli.archive import open_input, pieces, save_body
 from sampan.cli.command import Command, Exit
 from sampan.cli.context import Context
-from sampan.cli.flags import Flag, Flags
 from sampan.cli.progress import show_progress
 from sampan.cli.references import make_platform_query
+from sampan.lib.text.flags import Flag, Flags
 
 
 def run_load(context: Context, flags: Flags, _arguments: list[str]) -> None:

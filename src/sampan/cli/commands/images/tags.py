@@ -2,10 +2,10 @@
 
 from sampan.cli.command import Command, Exit
 from sampan.cli.context import Context
-from sampan.cli.flags import Flag, Flags
 from sampan.cli.references import BadReference, encode_platform, split_reference
 from sampan.client.errors import EngineError
 from sampan.client.exchange import quote
+from sampan.lib.text.flags import Flag, Flags
 
 
 def image_path(name: str, act: str = "") -> str:

@@ -5,10 +5,10 @@ import sys
 from sampan.cli.command import Command, Exit
 from sampan.cli.context import Context
 from sampan.cli.credentials import make_auth_header
-from sampan.cli.flags import Flag, Flags
 from sampan.cli.progress import show_progress
 from sampan.cli.references import join_reference, make_platform_query, split_reference
 from sampan.client.exchange import Response, quote
+from sampan.lib.text.flags import Flag, Flags
 
 
 def run_pull(context: Context, flags: Flags, names: list[str]) -> None:

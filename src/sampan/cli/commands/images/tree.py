@@ -12,10 +12,10 @@ U: a container uses it. The columns, and the spaces at their ends, are Docker's.
 import sys
 
 from sampan.cli.command import Exit
-from sampan.cli.flags import Flags
 from sampan.cli.hints import Any, Iterator, Mapping
 from sampan.cli.human import format_size, shorten_id
 from sampan.cli.terminal import get_size
+from sampan.lib.text.flags import Flags
 
 Item = dict[str, Any]
 Row = tuple[str, ...]  # the name, then none or all of the other columns

@@ -15,8 +15,8 @@ from sampan.cli.commands.buildx.common import COMMON
 from sampan.cli.commands.imagetools.index import Combined, Entry, combine, read_annotation
 from sampan.cli.commands.imagetools.remote import RemoteImages, open_registries
 from sampan.cli.context import Context
-from sampan.cli.flags import Flag, Flags
 from sampan.lib.jsontext import NotJson, decode, encode_indented
+from sampan.lib.text.flags import Flag, Flags
 from sampan.oci.digest import parse_digest
 from sampan.oci.reference import Reference, parse_reference
 

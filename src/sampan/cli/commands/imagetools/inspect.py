@@ -13,13 +13,13 @@ from sampan.cli.commands.buildx.common import COMMON
 from sampan.cli.commands.imagetools.index import REFERENCE_DIGEST, get_platform, is_index
 from sampan.cli.commands.imagetools.remote import open_registries
 from sampan.cli.context import Context
-from sampan.cli.flags import Flag, Flags
 from sampan.cli.output import render, unescape
 from sampan.lib.gotemplate.functions import FUNCTIONS
 from sampan.lib.gotemplate.nodes import TemplateError
 from sampan.lib.gotemplate.template import Template
 from sampan.lib.gotemplate.values import GoStruct, to_json
 from sampan.lib.jsontext import decode, encode_indented
+from sampan.lib.text.flags import Flag, Flags
 from sampan.oci.descriptor import Descriptor
 from sampan.oci.digest import Digest
 from sampan.oci.reference import Reference, parse_reference

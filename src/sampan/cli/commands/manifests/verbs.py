@@ -26,8 +26,8 @@ from sampan.cli.commands.manifests.lists import (
     make_image_manifest,
 )
 from sampan.cli.context import Context
-from sampan.cli.flags import Flag, Flags
 from sampan.errors import InvalidArgument, NotFound
+from sampan.lib.text.flags import Flag, Flags
 from sampan.oci.descriptor import Platform
 from sampan.oci.digest import sha256_of
 from sampan.oci.manifest import Index, parse_manifest

@@ -3,7 +3,7 @@
 from sampan.cli.command import Command
 from sampan.cli.commands.networks.listing import network_path
 from sampan.cli.context import Context
-from sampan.cli.flags import Flag, Flags
+from sampan.lib.text.flags import Flag, Flags
 
 
 def run_network_connect(context: Context, flags: Flags, words: list[str]) -> None:

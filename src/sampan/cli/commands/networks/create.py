@@ -2,8 +2,8 @@
 
 from sampan.cli.command import Command, Exit
 from sampan.cli.context import Context
-from sampan.cli.flags import Flag, Flags
 from sampan.cli.runflags.checks import parse_label
+from sampan.lib.text.flags import Flag, Flags
 
 
 def _contains(subnet: str, address: str) -> bool:

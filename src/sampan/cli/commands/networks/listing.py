@@ -3,7 +3,6 @@
 from sampan.cli.command import Command
 from sampan.cli.context import Context
 from sampan.cli.each import for_each
-from sampan.cli.flags import Flag, Flags
 from sampan.cli.hints import Any
 from sampan.cli.human import (
     format_bool,
@@ -17,6 +16,7 @@ from sampan.cli.output import Listing
 from sampan.client.api import encode_filters
 from sampan.client.errors import EngineError
 from sampan.client.exchange import quote
+from sampan.lib.text.flags import Flag, Flags
 
 TYPE_NAME = "*network.networkContext"
 FIELDS = ("ID", "Name", "Driver", "Scope")

@@ -4,9 +4,9 @@ from sampan.cli.command import Command
 from sampan.cli.commands.inspect import PRETTY_FLAGS, show_or_describe
 from sampan.cli.commands.nodes.verbs import node_path, resolve_self
 from sampan.cli.context import Context
-from sampan.cli.flags import Flags
 from sampan.cli.hints import Any
 from sampan.cli.human import format_label_lines, format_utc
+from sampan.lib.text.flags import Flags
 from sampan.lib.units import binary_size
 
 

@@ -3,11 +3,11 @@
 from sampan.cli.command import Command
 from sampan.cli.context import Context
 from sampan.cli.each import for_each
-from sampan.cli.flags import Flag, Flags
 from sampan.cli.hints import Document
 from sampan.cli.runflags.checks import parse_label
 from sampan.client.api import Client
 from sampan.client.exchange import quote
+from sampan.lib.text.flags import Flag, Flags
 
 
 def node_path(name: str, act: str = "") -> str:

@@ -5,8 +5,8 @@ import sys
 from sampan.cli.command import Command, Exit
 from sampan.cli.commands.recorder.status import ask_recorder
 from sampan.cli.context import Context
-from sampan.cli.flags import Flag, Flags
 from sampan.cli.output import Columns, Listing
+from sampan.lib.text.flags import Flag, Flags
 
 _COLUMNS: Columns = {
     "ID": ("ID", lambda one: one["Id"]),

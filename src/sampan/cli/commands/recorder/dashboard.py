@@ -2,7 +2,7 @@
 
 from sampan.cli.command import Command, Exit
 from sampan.cli.context import Context
-from sampan.cli.flags import Flag, Flags
+from sampan.lib.text.flags import Flag, Flags
 
 
 def _name_engine(context: Context) -> list[str]:

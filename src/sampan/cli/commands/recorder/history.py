@@ -6,10 +6,10 @@ from sampan.cli.command import Exit
 from sampan.cli.commands.recorder.status import ask_recorder, print_document
 from sampan.cli.commands.system.events import read_times
 from sampan.cli.context import Context
-from sampan.cli.flags import Flags
 from sampan.cli.hints import Any
 from sampan.cli.terminal import get_size
 from sampan.lib.go.gotime import format_ns, parse_moment_ns, parse_ns
+from sampan.lib.text.flags import Flags
 from sampan.wire.recorder.wording import format_bytes, format_moment, format_percent, format_span
 
 _BARS = "▁▂▃▄▅▆▇█"

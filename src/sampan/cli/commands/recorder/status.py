@@ -9,11 +9,11 @@ from itertools import groupby
 from sampan.cli.command import Command, Exit
 from sampan.cli.commands.system.events import read_times
 from sampan.cli.context import Context
-from sampan.cli.flags import Flag, Flags
 from sampan.cli.hints import Any
 from sampan.cli.output import render_document
 from sampan.cli.terminal import get_size
 from sampan.errors import SampanError
+from sampan.lib.text.flags import Flag, Flags
 from sampan.wire.recorder import wording
 from sampan.wire.recorder.wording import format_bytes, format_moment, format_span, tell
 

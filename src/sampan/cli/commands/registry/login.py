@@ -5,9 +5,9 @@ import sys
 from sampan.cli.command import Command, Exit
 from sampan.cli.context import Context
 from sampan.cli.credentials import auth_of, erase, store
-from sampan.cli.flags import Flag, Flags
 from sampan.cli.references import INDEX_KEY
 from sampan.client.errors import EngineError
+from sampan.lib.text.flags import Flag, Flags
 
 HUB_NAMES = frozenset({"", "docker.io", "index.docker.io", "registry-1.docker.io"})
 

@@ -8,12 +8,12 @@ from sampan.cli.command import Command, Exit
 from sampan.cli.commands.services.ps import IdResolver, name_task
 from sampan.cli.commands.services.verbs import service_path
 from sampan.cli.context import Context
-from sampan.cli.flags import Flag, Flags
 from sampan.cli.hints import Any
 from sampan.cli.human import SHORT_ID
 from sampan.cli.streams import STDERR, SYSTEM_ERROR
 from sampan.client.errors import EngineError
 from sampan.client.exchange import quote
+from sampan.lib.text.flags import Flag, Flags
 from sampan.wire.stdcopy import Demultiplexer
 
 LABEL = "com.docker.swarm"

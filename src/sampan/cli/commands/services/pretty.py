@@ -4,7 +4,6 @@ from sampan.cli.command import Command
 from sampan.cli.commands.inspect import PRETTY_FLAGS, show_or_describe
 from sampan.cli.commands.services.verbs import service_path
 from sampan.cli.context import Context
-from sampan.cli.flags import Flags
 from sampan.cli.hints import Any, Document
 from sampan.cli.human import format_age, parse_seconds
 from sampan.client.api import Client
@@ -12,6 +11,7 @@ from sampan.client.errors import EngineError
 from sampan.client.exchange import quote
 from sampan.errors import SampanError
 from sampan.lib.go.goduration import format_duration
+from sampan.lib.text.flags import Flags
 from sampan.lib.units import binary_size
 
 MODES = ("Replicated", "Global", "ReplicatedJob", "GlobalJob")

@@ -4,13 +4,13 @@ import time
 
 from sampan.cli.command import Command, Exit
 from sampan.cli.context import Context
-from sampan.cli.flags import Flag, Flags
 from sampan.cli.hints import Any, Iterable
 from sampan.cli.human import SHORT_ID, make_natural_key, parse_seconds, shorten
 from sampan.cli.output import Listing
 from sampan.client.api import Client, encode_filters
 from sampan.client.errors import EngineError
 from sampan.client.exchange import quote
+from sampan.lib.text.flags import Flag, Flags
 from sampan.lib.units import human_duration
 
 Task = dict[str, Any]

@@ -3,7 +3,6 @@
 from sampan.cli.command import Command, Exit
 from sampan.cli.context import Context
 from sampan.cli.each import for_each
-from sampan.cli.flags import Flag, Flags
 from sampan.cli.hints import Document
 from sampan.cli.serviceflags.table import CREATE as CREATE_FLAGS
 from sampan.cli.serviceflags.table import UPDATE as UPDATE_FLAGS
@@ -11,6 +10,7 @@ from sampan.client.api import encode_body
 from sampan.client.exchange import quote
 from sampan.errors import SampanError
 from sampan.lib.jsontext import decode
+from sampan.lib.text.flags import Flag, Flags
 
 JSON_HEADERS = {"Content-Type": "application/json"}
 KEPT_LOGIN = ("registryAuthFrom", "spec")  # of an update that brings none

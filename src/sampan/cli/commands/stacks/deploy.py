@@ -10,7 +10,6 @@ from sampan.cli.command import Command, Exit
 from sampan.cli.commands.services.verbs import KEPT_LOGIN, post_spec, post_update, service_path
 from sampan.cli.commands.stacks.files import FILES, load_stack
 from sampan.cli.context import Context
-from sampan.cli.flags import Flag, Flags
 from sampan.cli.serviceflags.references import make_auth_headers, pin_image
 from sampan.client.exchange import quote
 from sampan.compose.model.model import Project
@@ -22,6 +21,7 @@ from sampan.compose.stack.objects import (
     pair_services,
 )
 from sampan.compose.stack.plan import KEEP, plan_stack
+from sampan.lib.text.flags import Flag, Flags
 
 POLICIES = ("always", "changed", "never")
 CHANGES_STATUS = 2

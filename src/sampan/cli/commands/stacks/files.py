@@ -4,7 +4,6 @@ import sys
 
 from sampan.cli.command import Command, Exit
 from sampan.cli.context import Context
-from sampan.cli.flags import Flag, Flags
 from sampan.compose.load.load import LoadOptions, load_project, load_tree
 from sampan.compose.load.text import read_yaml_text
 from sampan.compose.model.encode import to_yaml
@@ -12,6 +11,7 @@ from sampan.compose.model.model import Project
 from sampan.compose.stack.config import render_stack
 from sampan.compose.stack.spec import find_unsupported_key
 from sampan.lib.records import replace
+from sampan.lib.text.flags import Flag, Flags
 
 FILES = Flag("-c, --compose-file strings", 'Path to a Compose file, or "-" to read from stdin')
 NAME = "stack"  # a file of a stack has no name of its own

@@ -4,13 +4,13 @@ from sampan.cli.command import Command, Exit
 from sampan.cli.commands.services.listing import LIST_FLAGS, show_services
 from sampan.cli.commands.services.ps import TASK_FLAGS, list_tasks, show_tasks
 from sampan.cli.context import Context
-from sampan.cli.flags import Flag, Flags
 from sampan.cli.hints import Any
 from sampan.cli.human import make_natural_key
 from sampan.cli.output import Listing
 from sampan.client.api import encode_filters
 from sampan.compose.stack.container import NAMESPACE
 from sampan.compose.stack.objects import list_stack_objects
+from sampan.lib.text.flags import Flag, Flags
 
 
 def run_stack_ls(context: Context, flags: Flags, _words: list[str]) -> None:

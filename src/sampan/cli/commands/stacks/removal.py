@@ -4,13 +4,13 @@ import time
 
 from sampan.cli.command import Command
 from sampan.cli.context import Context
-from sampan.cli.flags import Flag, Flags
 from sampan.cli.hints import Any
 from sampan.client.api import encode_filters
 from sampan.client.exchange import quote
 from sampan.compose.stack.container import NAMESPACE
 from sampan.compose.stack.objects import list_stack_objects
 from sampan.errors import SampanError
+from sampan.lib.text.flags import Flag, Flags
 
 KINDS = ("services", "secrets", "configs", "networks")
 TRIES, PAUSE_S = 25, 0.2

@@ -6,8 +6,8 @@ from sampan.cli.command import PROGRAM, Command, Exit
 from sampan.cli.commands.swarm.settings_flags import SETTINGS, apply_settings
 from sampan.cli.commands.swarm.tokens import format_join_command, format_unlock_notice
 from sampan.cli.context import Context
-from sampan.cli.flags import Flag, Flags
 from sampan.cli.hints import Any
+from sampan.lib.text.flags import Flag, Flags
 
 LISTEN = "0.0.0.0:2377"
 AVAILABILITIES = ("active", "pause", "drain")

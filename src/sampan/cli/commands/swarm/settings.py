@@ -6,8 +6,8 @@ from sampan.cli.command import Command, Exit
 from sampan.cli.commands.swarm.settings_flags import SETTINGS, apply_settings, parse_external_ca
 from sampan.cli.commands.swarm.tokens import format_unlock_notice, update_swarm
 from sampan.cli.context import Context
-from sampan.cli.flags import Flag, Flags
 from sampan.client.api import Client
+from sampan.lib.text.flags import Flag, Flags
 
 PAUSE_S = 0.2
 

@@ -1,7 +1,7 @@
 """The swarm's settings as flags of `swarm init` and `swarm update`."""
 
-from sampan.cli.flags import Flag, Flags
 from sampan.cli.hints import Any
+from sampan.lib.text.flags import Flag, Flags
 
 _FORM = "invalid field '{}' must be a key=value pair"
 

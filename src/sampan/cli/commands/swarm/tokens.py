@@ -2,10 +2,10 @@
 
 from sampan.cli.command import PROGRAM, Command, Exit
 from sampan.cli.context import Context
-from sampan.cli.flags import Flag, Flags
 from sampan.cli.hints import Any
 from sampan.client.api import Client
 from sampan.client.exchange import quote
+from sampan.lib.text.flags import Flag, Flags
 
 ROLES = ("worker", "manager")
 ROTATED = ("WorkerToken", "ManagerToken", "ManagerUnlockKey")

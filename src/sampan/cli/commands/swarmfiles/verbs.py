@@ -7,7 +7,6 @@ from sampan.cli.command import Command, Exit
 from sampan.cli.commands.inspect import PRETTY_FLAGS, show_or_describe
 from sampan.cli.context import Context
 from sampan.cli.each import for_each
-from sampan.cli.flags import Flag, Flags
 from sampan.cli.hints import Any
 from sampan.cli.human import (
     format_age,
@@ -23,6 +22,7 @@ from sampan.cli.output import Listing
 from sampan.cli.runflags.checks import parse_label
 from sampan.client.api import encode_filters
 from sampan.client.exchange import quote
+from sampan.lib.text.flags import Flag, Flags
 
 
 def _read_content(path: str) -> bytes:

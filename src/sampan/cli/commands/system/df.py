@@ -5,10 +5,10 @@ from sampan.cli.commands.containers import listing as containers
 from sampan.cli.commands.images import listing as images
 from sampan.cli.commands.volumes import listing as volumes
 from sampan.cli.context import Context
-from sampan.cli.flags import Flag, Flags
 from sampan.cli.hints import Any
 from sampan.cli.human import format_age, parse_seconds
 from sampan.cli.output import Listing, parse_template, render, unescape
+from sampan.lib.text.flags import Flag, Flags
 from sampan.lib.units import human_size
 
 Usage = dict[str, Any]

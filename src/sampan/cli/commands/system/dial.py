@@ -11,9 +11,9 @@ import os
 
 from sampan.cli.command import Command
 from sampan.cli.context import Context
-from sampan.cli.flags import Flags
 from sampan.cli.streams import write_all
 from sampan.client.transport import dial
+from sampan.lib.text.flags import Flags
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:

@@ -2,9 +2,9 @@
 
 from sampan.cli.command import Command
 from sampan.cli.context import Context
-from sampan.cli.flags import Flag, Flags
 from sampan.cli.hints import Any
 from sampan.cli.output import Listing
+from sampan.lib.text.flags import Flag, Flags
 
 
 def _format_targets(item: dict[str, Any]) -> str:

@@ -6,12 +6,12 @@ import time
 
 from sampan.cli.command import Command, Exit
 from sampan.cli.context import Context
-from sampan.cli.flags import Flag, Flags
 from sampan.cli.hints import Any
 from sampan.cli.output import TEMPLATE_STATUS, render, unescape
 from sampan.client.api import encode_filters
 from sampan.errors import InvalidArgument
 from sampan.lib.jsontext import encode
+from sampan.lib.text.flags import Flag, Flags
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -36,7 +36,8 @@ def parse_time_flag(text: str) -> str:
     Durations count back from now; "0" is the beginning of time.
     """
     from sampan.lib.go.goduration import UNITS_NS, parse_duration_ns
-    from sampan.lib.go.gotime import NANOS, now_ns, parse_ns
+    from sampan.lib.go.gotime import now_ns, parse_ns
+    from sampan.lib.units import NANOS
 
     if not text or text.replace(".", "", 1).isdecimal():
         return text

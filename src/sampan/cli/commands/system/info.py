@@ -2,12 +2,12 @@
 
 from sampan.cli.command import Command
 from sampan.cli.context import Context
-from sampan.cli.flags import Flag, Flags
 from sampan.cli.hints import Any
 from sampan.cli.human import format_bool
 from sampan.cli.main import get_version
 from sampan.cli.output import render_document
 from sampan.lib.jsontext import encode
+from sampan.lib.text.flags import Flag, Flags
 from sampan.lib.units import binary_size, human_duration
 
 Info = dict[str, Any]

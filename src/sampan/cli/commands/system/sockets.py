@@ -3,10 +3,10 @@
 from sampan.cli.command import Command, Exit
 from sampan.cli.context import Context
 from sampan.cli.each import for_each
-from sampan.cli.flags import Flag, Flags
 from sampan.cli.hints import Any
 from sampan.cli.output import Listing
 from sampan.client.exchange import quote
+from sampan.lib.text.flags import Flag, Flags
 
 _PATH = "/sampan/sockets"
 _COLUMNS: dict[str, Any] = {

@@ -4,13 +4,14 @@ import os
 
 from sampan.cli.command import Command, Exit
 from sampan.cli.context import Context
-from sampan.cli.flags import Flag, Flags
 from sampan.cli.hints import Any
 from sampan.cli.main import get_version
 from sampan.cli.output import render_document
 from sampan.client.api import API_VERSION
 from sampan.errors import SampanError
 from sampan.lib.jsontext import encode
+from sampan.lib.text.flags import Flag, Flags
+from sampan.lib.units import NANOS
 
 LABEL_WIDTH = 18
 
@@ -48,7 +49,7 @@ def _format_build_time(moment: str) -> str:
     from sampan.lib.go import gotime
 
     try:
-        seconds = gotime.parse_ns(moment) // gotime.NANOS
+        seconds = gotime.parse_ns(moment) // NANOS
     except ValueError:
         return moment
     return f"{datetime.fromtimestamp(seconds, UTC):%a %b %e %H:%M:%S %Y}" if seconds else moment

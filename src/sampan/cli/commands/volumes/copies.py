@@ -5,12 +5,12 @@ import sys
 from sampan.cli.archive import open_input, pieces, save_body
 from sampan.cli.command import Command, Exit
 from sampan.cli.context import Context
-from sampan.cli.flags import Flag, Flags
 from sampan.cli.hints import Any, Iterator
 from sampan.cli.human import format_age, parse_seconds
 from sampan.cli.output import align
 from sampan.cli.progress import show_progress
 from sampan.client.exchange import quote
+from sampan.lib.text.flags import Flag, Flags
 from sampan.lib.units import human_size
 
 

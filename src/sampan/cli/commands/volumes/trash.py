@@ -2,11 +2,11 @@
 
 from sampan.cli.command import Command, Exit
 from sampan.cli.context import Context
-from sampan.cli.flags import Flag, Flags
 from sampan.cli.hints import Any
 from sampan.cli.human import format_age, parse_seconds
 from sampan.cli.output import Listing
 from sampan.errors import SampanError
+from sampan.lib.text.flags import Flag, Flags
 from sampan.lib.units import human_size
 
 

@@ -3,9 +3,9 @@
 from sampan.cli.command import Command
 from sampan.cli.context import Context
 from sampan.cli.each import for_each
-from sampan.cli.flags import Flag, Flags
 from sampan.cli.runflags.checks import parse_label
 from sampan.client.exchange import quote
+from sampan.lib.text.flags import Flag, Flags
 
 
 def run_volume_create(context: Context, flags: Flags, names: list[str]) -> None:

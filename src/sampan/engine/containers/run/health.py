@@ -30,6 +30,7 @@ from sampan.lib.go import gotime
 from sampan.lib.ids import ContainerId
 from sampan.lib.labels import HEALTH_ON_FAILURE
 from sampan.lib.log import fields
+from sampan.lib.units import NANOS
 
 log = logging.getLogger(__name__)
 
@@ -90,8 +91,8 @@ class HealthChecks(ContainerVerb, kw_only=True):
                 container.state.health, probe, age_ns=time.monotonic_ns() - began_ns
             )
             if is_awaited := container_id in self._awaited:
-                pause_ns = min(pause_ns, gotime.NANOS)
-            await asyncio.sleep(pause_ns / gotime.NANOS)
+                pause_ns = min(pause_ns, NANOS)
+            await asyncio.sleep(pause_ns / NANOS)
             container = self.registry.find(container_id)
             if container is None or container.state.started_ns != started_ns:
                 return
@@ -106,7 +107,7 @@ class HealthChecks(ContainerVerb, kw_only=True):
     async def _probe(self, container: Container, probe: rules.Probe) -> HealthResult:
         """Run the health check once in the container; a timeout or error gives code -1."""
         begun = gotime.now_ns()
-        limit_s = probe.timeout_ns / gotime.NANOS
+        limit_s = probe.timeout_ns / NANOS
         try:
             code, output = await self.execs.run(
                 container, probe.argv, limit_s=limit_s, keep_bytes=rules.KEPT_OUTPUT_BYTES + 1

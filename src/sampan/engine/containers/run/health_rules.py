@@ -19,7 +19,7 @@ from sampan.engine.containers.record import (
     HealthResult,
 )
 from sampan.lib.go.goduration import format_duration
-from sampan.lib.go.gotime import NANOS
+from sampan.lib.units import NANOS
 from sampan.wire.containers import HealthConfig
 
 INTERVAL_NS = 30 * NANOS

@@ -7,8 +7,8 @@ timers of those that wait. In memory: after a daemon restart the delays begin an
 import asyncio
 
 from sampan.engine.containers.record import Container
-from sampan.lib.go import gotime
 from sampan.lib.ids import ContainerId
+from sampan.lib.units import NANOS
 from sampan.runtime import restart
 from sampan.runtime.restart import RestartDecision
 
@@ -24,7 +24,7 @@ class Restarts:
         decision = restart.decide_after_exit(
             container.host.RestartPolicy,
             exit_code=exit_code,
-            run_s=(now_ns - container.state.started_ns) / gotime.NANOS,
+            run_s=(now_ns - container.state.started_ns) / NANOS,
             restart_count=container.restart_count,
             last_delay_s=self._delays_s.get(container.id, 0.0),
             stopped_by_user=container.state.manually_stopped or container.id in self._held,

@@ -6,7 +6,7 @@ from sampan.engine.containers.create import ports
 from sampan.engine.containers.record import Container
 from sampan.engine.containers.views import parts as views
 from sampan.engine.domains.targets import list_shown_ports
-from sampan.lib.go import gotime
+from sampan.lib.units import NANOS
 from sampan.wire.container_views import (
     ContainerSummary,
     HealthSummary,
@@ -37,7 +37,7 @@ def summarise_row(row: ContainerRow) -> ContainerSummary:
         ImageID=container.image_id,
         ImageManifestDescriptor=row.manifest,
         Command=views.format_command(container.argv),
-        Created=container.created_ns // gotime.NANOS,
+        Created=container.created_ns // NANOS,
         Ports=_list_ports(container),
         SizeRw=row.sizes[0],
         SizeRootFs=row.sizes[1],

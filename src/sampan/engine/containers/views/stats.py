@@ -16,6 +16,7 @@ from sampan.engine.containers.record import Container
 from sampan.engine.containers.verb import ContainerVerb
 from sampan.lib.concurrency.locks import KeyedLocks
 from sampan.lib.go import gotime
+from sampan.lib.units import NANOS
 from sampan.linux.cgroup_stats import GroupStats, IoEntry, read_stats
 from sampan.linux.cgroups import CgroupLayout
 from sampan.wire import stats
@@ -135,7 +136,7 @@ def _read_machine_cpu_ns() -> int:
     """Add the first seven columns of the `cpu` row of /proc/stat, as Docker does."""
     with Path("/proc/stat").open() as lines:
         ticks = sum(map(int, lines.readline().split()[1:8]))
-    return ticks * gotime.NANOS // os.sysconf("SC_CLK_TCK")
+    return ticks * NANOS // os.sysconf("SC_CLK_TCK")
 
 
 def _cap_memory_bytes(limit: int) -> int:

@@ -10,10 +10,11 @@ from collections.abc import Iterable, Sequence
 
 from msgspec import Struct
 
+from sampan.lib.units import NANOS
+
 AT_ONCE = 64
 PER_HOST = 4
 PER_OWNER = 24
-SECOND_NS = 10**9
 
 
 class RetrySchedule(Struct, frozen=True):
@@ -31,7 +32,7 @@ class RetrySchedule(Struct, frozen=True):
     def pause_ns(self, attempt: int, chance: float) -> int:
         """Return the pause after attempt number `attempt`; `chance` is from 0 to 1."""
         pause_s = min(self.longest_s, self.first_s * 2.0 ** min(attempt - 1, 40))
-        return int(pause_s * (1 + self.jitter * (2 * chance - 1)) * SECOND_NS)
+        return int(pause_s * (1 + self.jitter * (2 * chance - 1)) * NANOS)
 
 
 class DueDelivery(Struct, frozen=True):

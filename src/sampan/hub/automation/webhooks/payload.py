@@ -13,10 +13,10 @@ import msgspec
 from msgspec import Struct
 
 from sampan.hub.accounts.repository_access import HubRepository
+from sampan.lib.units import NANOS
 
 PUSH, TEST = "push", "test"
 AGENT = "Sampan-Hub-Webhook/1"
-_SECOND_NS = 10**9
 
 
 class Push(Struct, frozen=True):
@@ -30,7 +30,7 @@ def make_payload(repository: HubRepository, push: Push, *, base_url: str, automa
     path = repository.path
     shape: dict[str, Any] = {
         "push_data": {
-            "pushed_at": push.time_ns // _SECOND_NS,
+            "pushed_at": push.time_ns // NANOS,
             "pusher": push.pusher,
             "tag": push.tag,
             "images": [],
@@ -38,7 +38,7 @@ def make_payload(repository: HubRepository, push: Push, *, base_url: str, automa
         "callback_url": "",
         "repository": {
             "comment_count": 0,
-            "date_created": repository.created_ns // _SECOND_NS,
+            "date_created": repository.created_ns // NANOS,
             "description": repository.description,
             "dockerfile": "",
             "full_description": repository.full_description,

@@ -18,16 +18,16 @@ from sampan.hub.automation.rights import find_lost_right
 from sampan.hub.web.frames import REPOSITORY, frame_repository
 from sampan.hub.web.views.live import Gone, stream_log
 from sampan.hub.web.visit import Page, Reply, SignInNeeded, Visit, refilling
+from sampan.lib.units import NANOS
 
 BUILDS_PER_PAGE = 20
-SECOND_NS = 10**9
 
 
 def format_duration(build: AutomatedBuild) -> str:
     """Format a build's duration like `1 min 12 s`; empty while it hasn't ended."""
     if build.started_ns is None or build.finished_ns is None:
         return ""
-    seconds = max(0, build.finished_ns - build.started_ns) // SECOND_NS
+    seconds = max(0, build.finished_ns - build.started_ns) // NANOS
     minutes, rest = divmod(seconds, 60)
     return f"{minutes} min {rest} s" if minutes else f"{rest} s"
 

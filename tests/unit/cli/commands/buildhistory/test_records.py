@@ -4,7 +4,8 @@ import pytest
 
 from sampan.cli.command import Exit
 from sampan.cli.commands.buildhistory.records import format_duration, read_filter
-from sampan.lib.go.gotime import NANOS, now_ns
+from sampan.lib.go.gotime import now_ns
+from sampan.lib.units import NANOS
 from sampan.wire.buildkit.common import Code, Status, timestamp
 from sampan.wire.buildkit.history import HistoryRecord
 

@@ -4,7 +4,7 @@ from msgspec.structs import replace
 
 from sampan.engine.containers.record import RunState
 from sampan.engine.containers.run.restart_policy import Restarts
-from sampan.lib.go.gotime import NANOS
+from sampan.lib.units import NANOS
 from sampan.wire.containers import HostSettings, RestartSettings
 from unit.engine.containers.samples import container
 

@@ -2,7 +2,7 @@ import pytest
 
 from sampan.engine.containers.record import Health, RunState
 from sampan.engine.containers.views.parts import format_command, format_status
-from sampan.lib.go.gotime import NANOS
+from sampan.lib.units import NANOS
 
 NOW = 1_000_000 * NANOS
 STARTED = NOW - 180 * NANOS

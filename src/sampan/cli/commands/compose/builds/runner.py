@@ -13,11 +13,11 @@ from contextlib import contextmanager, redirect_stderr
 from copy import copy
 
 from sampan.cli.command import Exit
-from sampan.cli.flags import parse
 from sampan.compose.apply.progress import StepReporter
 from sampan.compose.apply.translate import name_image
 from sampan.compose.load.normalise import fill_from_environment
 from sampan.compose.model.labels import COMPOSE_VERSION, PROJECT, SERVICE, VERSION
+from sampan.lib.text.flags import parse
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:

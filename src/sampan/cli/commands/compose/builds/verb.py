@@ -4,8 +4,8 @@ from sampan.cli.command import Exit
 from sampan.cli.commands.compose.builds.runner import build_services, resolve_arguments
 from sampan.cli.commands.compose.context import ComposeContext
 from sampan.cli.commands.compose.main import Verb
-from sampan.cli.flags import Flag, Flags
 from sampan.compose.apply.translate import name_image
+from sampan.lib.text.flags import Flag, Flags
 
 BUILDER = "default"
 PROGRESS = Flag("--progress string")

@@ -12,9 +12,9 @@ from sampan.builder.files.trees import FileTree, PieceReader, walk
 from sampan.errors import Unsupported
 from sampan.lib.concurrency.thread_streams import BlockingSink
 from sampan.lib.concurrency.workers import Workers
-from sampan.lib.tar.file_entries import NANOS
 from sampan.lib.tar.reader import TarEntry, TarKind
 from sampan.lib.tar.writer import TarWriter
+from sampan.lib.units import NANOS
 from sampan.rpc.calls import GrpcCaller
 from sampan.rpc.filesync import SENDABLE, FileSender
 from sampan.wire.buildkit.common import BytesMessage

@@ -1,6 +1,6 @@
 import pytest
 
-from sampan.cli.flags import Flag, FlagError, parse
+from sampan.lib.text.flags import Flag, FlagError, parse
 
 FLAGS = (
     Flag("-a, --all"),
