@@ -102,6 +102,14 @@ def test_bind_mounts_are_set_back_in_place_and_their_content_is_kept(engine, tmp
     assert (tmp_path / kept / "_data/runs").read_text().split() == ["1", "end", "crash"]
 
 
+def test_changes_that_begin_in_one_second_each_get_their_snapshot(engine, tmp_path):
+    site = Writer(engine, tmp_path)
+    asked = {"Command": "up", "Containers": ["site-web-1"], "Snapshot": ["site-web-1"]}
+    for _ in range(3):
+        engine.call("POST", "/sampan/projects/site/history", asked)
+    assert len(list(site.data.with_name("_snapshots").iterdir())) == 3
+
+
 def test_data_that_another_container_may_write_is_left_and_named(engine, tmp_path):
     site = Writer(engine, tmp_path)
     engine.start_idle("other", "-v", "site_data:/d")

@@ -23,6 +23,7 @@ from sampan.engine.replacement.differences import describe_differences
 from sampan.errors import NotFound, SampanError
 from sampan.lib.go import gotime
 from sampan.lib.labels import COMPOSE
+from sampan.lib.units import NANOS
 from sampan.store.metadata import Documents
 from sampan.volumes.snapshots import BEFORE_UPDATE, format_time
 from sampan.wire.replacement import FailedUpdate, ProjectChange, ReplacedContainer
@@ -133,7 +134,12 @@ class ProjectHistories(ContainerVerb, kw_only=True):
             changes = _keep_last(changes)
             if containers:
                 noted = [await self._describe(self.registry.get(one)) for one in containers]
-                changes.append(replace(_begin_change(changes, command), Replaced=noted))
+                change = replace(_begin_change(changes, command), Replaced=noted)
+                # A change that has just given way to this one may still be taking its snapshot.
+                for one in self._changes.get(project, ()):
+                    if one.Snapshot.rstrip("x") == change.Snapshot:
+                        change = replace(change, Snapshot=f"{one.Snapshot}x")
+                changes.append(change)
             await self._store(project, changes)
         if containers and snapshot:
             await self.data.save_all(list(map(self.registry.get, snapshot)), changes[-1].Snapshot)
@@ -177,7 +183,7 @@ class ProjectHistories(ContainerVerb, kw_only=True):
 
     def map_images(self) -> dict[str, int]:
         """Map the images that a rollback may need to how many changes ago they were replaced."""
-        since_s = gotime.now_ns() // gotime.NANOS - IMAGES_KEPT_S
+        since_s = gotime.now_ns() // NANOS - IMAGES_KEPT_S
         found = [
             (ago, image)
             for noted in self._changes.values()
@@ -209,7 +215,7 @@ def name_history(container: Container) -> str:
 def _begin_change(earlier: Sequence[ProjectChange], command: str) -> ProjectChange:
     number, now_ns = earlier[-1].Number + 1 if earlier else 1, gotime.now_ns()
     name = f"{BEFORE_UPDATE}{format_time(now_ns)}.{number}"
-    time_s = now_ns // gotime.NANOS
+    time_s = now_ns // NANOS
     return ProjectChange(Number=number, Time=time_s, Command=command, Replaced=[], Snapshot=name)
 
 
