@@ -77,7 +77,7 @@ def _mount_again(root, options):
     _run("mount", "-o", options, image, root)
 
 
-def _reboot(engine):
+def reboot(engine):
     """Take away what else is gone with the power."""
 
     def list_left(kind):
@@ -203,7 +203,7 @@ def cuts(count, seed=1):
                 load.is_over = True
                 over.set()
                 _cut(engine.home / "data")
-                _reboot(engine)
+                reboot(engine)
             _mount_again(engine.home / "data", "loop" if number % 2 else STRICT)
             engine.start()
             check_whole(engine, outcome, "after the cut")

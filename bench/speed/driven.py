@@ -27,6 +27,13 @@ class Figure(NamedTuple):
     daemon: float = 0
 
 
+class Power(NamedTuple):
+    """`off` ends a daemon with its containers; `on` starts it and waits until it answers."""
+
+    off: Callable[[], None]
+    on: Callable[[], None]
+
+
 class Driven:
     """`host` is a unix socket in the engine's own home directory, "" if there's no daemon;
     `program` takes the docker CLI's words."""
@@ -39,8 +46,9 @@ class Driven:
         *,
         program: Path | None = None,
         environment: Mapping[str, str] = os.environ,
+        power: Power | None = None,
     ) -> None:
-        self.label, self._group = label, group
+        self.label, self._group, self._power = label, group, power
         self.socket = Path(host.removeprefix("unix://"))
         self._daemon = self._find_daemon() if host else 0
         self.plain_http = () if host else ("--tls-verify=false",)  # podman must be told
@@ -86,6 +94,14 @@ class Driven:
         wall = time.perf_counter() - begun_s
         cost, client, daemon = (now - then for now, then in zip(read(), before, strict=True))
         return Figure(cost, wall, client, daemon)
+
+    def time_boot(self, await_work: Callable[[], object]) -> Figure:
+        """Switch the engine off, and measure its start until `await_work` has returned."""
+        self._power.off()
+        self._daemon = 0
+        figure = self.time(lambda: (self._power.on(), await_work()))
+        self._daemon = self._find_daemon()
+        return figure._replace(daemon=accounts.read_process(self._daemon))
 
     def timed(self, *words: str | Path, without: int = 0) -> Figure:
         return self.time(lambda: self.docker(*words), without=without)

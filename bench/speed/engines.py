@@ -52,38 +52,53 @@ def own_place() -> None:
     subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
 
 
-@contextmanager
-def dockerd(*options: str) -> Iterator[str]:
-    """Start Docker's daemon, set to its fastest, and yield its address."""
-    home = Path(tempfile.mkdtemp(prefix="sampan-bench-dockerd-"))
-    host = f"unix://{home}/docker.sock"
-    if (crun := PEERS / "conda/bin/crun").exists():  # Debian 12's is too old for this dockerd
-        options = ("--add-runtime", f"crun={crun}", "--default-runtime", "crun", *options)
-    with (home / "log").open("wb") as out:
-        process = subprocess.Popen(
-            [
-                *("dockerd", "--data-root", home / "data", "--exec-root", home / "exec"),
-                *("-p", home / "pid", "-H", host),
-                *("--userland-proxy=false", *options),
-            ],
-            env={**os.environ, "PATH": PATH},
-            stdout=out,
-            stderr=out,
-        )
-    try:
+class Dockerd:
+    """Docker's daemon, set to its fastest."""
+
+    def __init__(self, *options: str) -> None:
+        self.home = Path(tempfile.mkdtemp(prefix="sampan-bench-dockerd-"))
+        self.host = f"unix://{self.home}/docker.sock"
+        if (crun := PEERS / "conda/bin/crun").exists():  # Debian 12's is too old for this dockerd
+            options = ("--add-runtime", f"crun={crun}", "--default-runtime", "crun", *options)
+        self._options = options
+
+    def start(self) -> None:
+        home = self.home
+        with (home / "log").open("wb") as out:
+            self._process = subprocess.Popen(
+                [
+                    *("dockerd", "--data-root", home / "data", "--exec-root", home / "exec"),
+                    *("-p", home / "pid", "-H", self.host),
+                    *("--userland-proxy=false", *self._options),
+                ],
+                env={**os.environ, "PATH": PATH},
+                stdout=out,
+                stderr=out,
+            )
         deadline = time.monotonic() + WAIT_S
         while subprocess.run(
-            [docker_cli(), "-H", host, "version"], check=False, capture_output=True
+            [docker_cli(), "-H", self.host, "version"], check=False, capture_output=True
         ).returncode:
-            assert process.poll() is None, (home / "log").read_text()[-2000:]
+            assert self._process.poll() is None, (home / "log").read_text()[-2000:]
             assert time.monotonic() < deadline, "dockerd does not answer"
-            time.sleep(0.2)
-        yield host
+            time.sleep(0.05)
+
+    def stop(self) -> None:
+        """End the daemon, and with it its containers."""
+        self._process.send_signal(signal.SIGTERM)
+        self._process.wait(WAIT_S)
+
+
+@contextmanager
+def dockerd(*options: str) -> Iterator[Dockerd]:
+    engine = Dockerd(*options)
+    try:
+        engine.start()
+        yield engine
     finally:
-        process.send_signal(signal.SIGTERM)
-        process.wait(WAIT_S)
-        _unmount_below(home)
-        shutil.rmtree(home)
+        engine.stop()
+        _unmount_below(engine.home)
+        shutil.rmtree(engine.home)
 
 
 def _unmount_below(folder: Path) -> None:

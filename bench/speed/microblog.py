@@ -151,7 +151,7 @@ def main() -> None:
         build(image)
         own_place()
         clients = {
-            "dockerd": Client(stack.enter_context(dockerd())),
+            "dockerd": Client(stack.enter_context(dockerd()).host),
             "sampan": Client(stack.enter_context(sampan()).host),
         }
         for client in clients.values():

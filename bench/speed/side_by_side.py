@@ -15,8 +15,9 @@ from contextlib import ExitStack
 from multiprocessing import get_context
 from pathlib import Path
 
+from bench.reliability.power_cut import reboot
 from bench.speed import accounts, engines
-from bench.speed.driven import Driven, Figure
+from bench.speed.driven import Driven, Figure, Power
 from bench.speed.turns import order
 from bench.speed.workloads import WORKLOADS, Workload
 from integration.harness import BUSYBOX, SAMPAN, busybox_rootfs
@@ -44,15 +45,14 @@ class Contestant:
             self._engine = Driven(label, group, program=program, environment=environment)
         elif label in PEERS:  # Docker 29 keeps images in containerd
             feature = f"containerd-snapshotter={str(label != 'dockerd').lower()}"
-            self._engine = Driven(
-                label, group, keep(engines.dockerd(*options, "--feature", feature))
-            )
+            peer = keep(engines.dockerd(*options, "--feature", feature))
+            self._engine = Driven(label, group, peer.host, power=Power(peer.stop, peer.start))
         else:
             daemon = against / ".venv/bin/sampan" if label == "other" else SAMPAN
-            host = keep(engines.sampan(*options, program=daemon)).host
-            self._engine = Driven(
-                label, group, host, program=SAMPAN if label == "`sampan`" else None
-            )
+            ours = keep(engines.sampan(*options, program=daemon))
+            client = SAMPAN if label == "`sampan`" else None
+            power = Power(lambda: reboot(ours), ours.start)
+            self._engine = Driven(label, group, ours.host, program=client, power=power)
         self._engine.docker("import", "-", BUSYBOX, stdin=busybox_rootfs())
 
     def prepare(self, name: str) -> None:

@@ -21,7 +21,7 @@ from typing import NamedTuple
 from bench.speed.driven import Driven, Figure
 from bench.speed.engines import PEERS
 from bench.speed.large_image import push_large_image
-from integration.harness import BUSYBOX
+from integration.harness import BUSYBOX, read_page
 from programs import program
 
 sys.path.insert(0, str(Path(__file__).parents[2] / "tests/integration/registry"))
@@ -218,7 +218,7 @@ def build_cold(engine, scratch):
     yield _building(engine, scratch, _list_steps(4), "--no-cache")
 
 
-@workload(0.5)
+@workload(0.92)  # the docker CLI alone, and 15 %
 def build_cached(engine, scratch):
     """10 cached steps, classic protocol"""
     yield _building(engine, scratch, _list_steps(10))
@@ -242,6 +242,25 @@ def buildx_copy(engine, scratch):
     """COPY of 2,000 files, buildx"""
     with engine.buildx():
         yield _copying(engine, scratch)
+
+
+@workload(0.5, ("dockerd", "`sampan`"), "wall", rounds=3)
+def build_large(engine, scratch):
+    """a build after one changed file among 100,000, buildx (goal: by the clock)"""
+    for number in range(100_000):
+        folder = scratch / f"d{number % 50}/e{number % 5000}"
+        folder.mkdir(parents=True, exist_ok=True)
+        (folder / f"f{number}").write_text(f"{number}\n" * 50)
+    build = _building(engine, scratch, ["COPY . /src/"])
+
+    def once() -> Figure:
+        (scratch / "d0/e0/f0").write_bytes(os.urandom(100))
+        return build()
+
+    with engine.buildx():
+        yield once
+        engine.docker("rmi", "bench/built")
+        engine.docker("system", "prune", "-f")
 
 
 def _import_big(engine: Driven) -> None:
@@ -270,7 +289,7 @@ def load(engine, scratch):
     engine.docker("rmi", BIG)
 
 
-@workload(1.0, STORES, "wall")
+@workload(0.8, STORES, "wall")
 def push_first(engine, scratch):
     """first push of a new image of 100 MB (goal: by the clock)"""
 
@@ -307,7 +326,7 @@ def pull(engine, scratch):
         engine.docker("rmi", name)
 
 
-@workload(0.5, STORES, "wall")
+@workload(0.5, STORES, "wall", rounds=3)
 def pull_large(engine, scratch):
     """pull of 2 GB in 12 layers with 100,000 files, and a run of it (goal: by the clock)"""
     with closing(Server(scratch)) as server:
@@ -352,7 +371,7 @@ def _serving(engine: Driven, scratch: Path) -> Iterator[tuple[str, int]]:
     engine.remove(name)
 
 
-@workload(0.75)
+@workload(0.99)  # loopback, and 15 %
 def http(engine, scratch):
     """10,000 requests through a published port (wrk, nginx, 16 connections)"""
     with _serving(engine, scratch) as (host, port):
@@ -375,7 +394,17 @@ def tcp_1gb(engine, scratch):
         yield lambda: engine.time(lambda: subprocess.run(words, check=True))
 
 
-@workload(0.55, ("dockerd",), rounds=1)
+@workload(0.4, ("dockerd",), "wall", rounds=3)
+def boot_50(engine, scratch):
+    """from the daemon's start after a reboot until 50 ports answer (goal: by the clock)"""
+    ports, options = range(8100, 8150), ("--restart", "always", "--stop-signal", "KILL")
+    server = (BUSYBOX, "sh", "-c", "echo hello >/tmp/index.html; exec httpd -f -h /tmp")
+    names = [engine.docker("run", "-d", *options, "-p", f"{one}:80", *server) for one in ports]
+    yield lambda: engine.time_boot(lambda: [read_page(f"127.0.0.1:{one}") for one in ports])
+    engine.remove(*names)
+
+
+@workload(0.65, ("dockerd",), rounds=1)
 def idle_memory(engine, scratch):
     """the engine with nothing running, after all of these"""
     time.sleep(16)  # the engine gives free memory back four times a minute
@@ -390,7 +419,7 @@ def idle_manager(engine, scratch):
     engine.docker("swarm", "leave", "--force")
 
 
-@workload(3.1, rounds=1)  # 0.8 MiB, beside a program in C
+@workload(3.7, rounds=1)  # 1.05 MiB, beside a program in C
 def memory_per_container(engine, scratch):
     """each of 20 running containers"""
 
