@@ -129,12 +129,12 @@ def lose(turn):
         server.project.rmdir()
         server.project.parent.rmdir()
     words = ("sampan", "restore", "--from", *server.repository, "--backup", saved.name)
-    is_done, said = turn.run(*words)
+    is_done, _ = turn.run(*words)
     is_mixed = turn.is_beside("up update down undo")
     if not is_done and turn.has_rival:
         year.others_done.wait()
         with year.restarting:
-            is_done, said = turn.run(*words)
+            is_done, _ = turn.run(*words)
         turn.claim(is_done or is_mixed, "an interrupted restore can be run again")
     for service in SERVICES:
         back = either(*(change(**one._asdict()) for one in saved.states[service]))

@@ -168,14 +168,14 @@ def check_releases(step):
     for service, sight in step.sights.items():
         if sight.should_answer:
             newest = step.year.server.registry.list_line(service, sight.state.version.line)[-1]
-            if not newest.is_broken and newest not in step.year.memory[service].excused:
-                if newest != sight.state.version:
-                    rows = step.year.server.call("GET", "/sampan/updates")
-                    yield f"a good release is installed: {service} lacks {newest}: {rows}"
+            excused = {sight.state.version, *step.year.memory[service].excused}
+            if not newest.is_broken and newest not in excused:
+                rows = step.year.server.call("GET", "/sampan/updates")
+                yield f"a good release is installed: {service} lacks {newest}: {rows}"
 
 
 def check_schedule(step):
-    """A daily job is due within a day: soon after a step of the clock, and at once after a start."""
+    """A daily job is due within a day: soon after a clock step, and at once after a start."""
     year = step.year
     if year.clock_set_s and time.monotonic() - year.clock_set_s < 70 * PATIENCE:
         return
@@ -192,8 +192,8 @@ def check_schedule(step):
 
 def check_log(step):
     text = step.year.server.log.read_text(errors="replace")
-    if found := re.search(r".*\n.*(Traceback|ERROR asyncio).*(\n.*){1,60}", text):
-        yield f"the daemon has no error of its own making: {found[0]}"
+    for start in {text.find("Traceback"), text.find("ERROR asyncio")} - {-1}:
+        yield f"the daemon has no error of its own making: {text[start - 300 : start + 5000]}"
 
 
 def check_sockets(step):
@@ -204,7 +204,7 @@ def check_sockets(step):
             paths[f"/proc/{sight.found['State']['Pid']}/root{SOCKET}"] = level
     for path, level in paths.items():
         if not eventually(lambda path=path, level=level: read_level(path) == level, LIMIT_S):
-            yield f"a restricted socket keeps its level: {path} is {read_level(path)!r}, not {level}"
+            yield f"a restricted socket keeps its level: {path} is {read_level(path)!r}"
             continue
         requests = ("GET /containers/json", "POST /containers/create", "POST /containers/x/stop")
         statuses = [ask(path, one)[0] for one in requests]
@@ -233,10 +233,10 @@ def check_alerts(step):
         expected[subject] = expected[subject].add(alerts)
     for service in step.sights:
         expected[SUBJECTS[service]] = expected[SUBJECTS[service]].add(step.expect_alerts(service))
-    may_be_open = {one: {one in year.open_problems} for one in (BACKUP, RESTORE_TEST, JOB)}
-    for subject in may_be_open:
+    may_be_open = {}
+    for subject in (BACKUP, RESTORE_TEST, JOB):
         said = [one.lasting[subject] for one in step.turns if subject in one.lasting]
-        may_be_open[subject] = set().union(*said) or may_be_open[subject]
+        may_be_open[subject] = set().union(*said) or {subject in year.open_problems}
     broken = {SUBJECTS[one.service] for one in step.sights.values() if _is_broken(one)}
 
     def find_fault():

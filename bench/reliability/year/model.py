@@ -25,7 +25,7 @@ class Content(NamedTuple):
         return f"{len(self.needed)} records up to {max(self.needed, default=0)}{limit}"
 
     def admits(self, records, first):
-        """Tell whether a store may have these records; this step's begin with the number `first`."""
+        """Tell whether a store may have these records; this step's begin with `first`."""
         return self.needed <= records and not any(self.limit < one < first for one in records)
 
 

@@ -61,7 +61,7 @@ def up(turn, target):
 
 @rule("web good, db good, web broken, db broken, notes good", rivals=CHANGERS)
 def update(turn, service, quality):
-    """Name a new line in the Compose file and apply it; remove the lone container and run another."""
+    """Name a new line in the Compose file and apply it, or run another lone container."""
     version = turn.server.registry.publish(service, is_broken=quality == "broken")
     if not version.is_broken:
         turn.year.memory[service].line = version.line
@@ -72,7 +72,7 @@ def update(turn, service, quality):
     said = _apply_file(turn, {service: version.line}, may_fail=version.is_broken)
     if version.is_broken:
         is_sure = turn.before[service].phase == RUNNING and not turn.has_rival
-        is_sure &= not turn.year.list_awaited(DB if service == WEB else WEB)
+        is_sure = is_sure and not turn.year.list_awaited(DB if service == WEB else WEB)
         turn.claim(not is_sure or "was undone" in said, "a failed update says that it was undone")
         cause, most = "failed to update.*status 4", 1 + turn.is_beside("up update")
         turn.expect_alerts(SUBJECTS[service], is_sure=is_sure, cause=cause, most=most)
@@ -102,7 +102,7 @@ def _run_notes(turn, line):
 
 
 def _converge(turn, service, is_done, said):
-    """Return the effect of `up`: the service runs a version of the file's line, and no lower one."""
+    """Return the effect of `up`: the service runs a version of the file's line, no lower one."""
 
     def apply(state):
         year, is_steady = turn.year, state.phase == RUNNING and not state.version.is_broken

@@ -18,7 +18,7 @@ from contextlib import closing, suppress
 from itertools import count
 from typing import NamedTuple
 
-from integration.harness import PATIENCE, busybox_rootfs
+from integration.harness import PATIENCE
 from integration.scripted_registry import CONFIG, LAYER, MANIFEST, digest_of, layer_tar
 from integration.updates.test_automatic import Releasing
 
@@ -66,7 +66,7 @@ class Version(NamedTuple):
 
 
 class Publisher(Releasing):
-    """A registry with the services' images. `db` has a tag for each version, the others move theirs.
+    """A registry with the services' images. `db` has a tag for each; the others move theirs.
 
     `versions` has them by image id.
     """
@@ -113,6 +113,7 @@ class Publisher(Releasing):
 
 def _label(service):
     labels = {"update": "minor" if service == DB else "digest", "update.monitor": "500ms"}
+    labels["update.timeout"] = f"{10 * PATIENCE}s"
     labels |= {"domain": DOMAINS[service], "socket": LEVELS[service]} if service != DB else {}
     return {f"org.sampan.{key}": value for key, value in labels.items()}
 
@@ -130,7 +131,7 @@ def describe_shop(server, lines):
     }
     services[DB]["volumes"] = ["data:/data", f"{server.files}/flags:/flags:ro"]
     services[DB]["labels"]["org.sampan.backup.dump"] = _DUMP
-    check = {"test": "wget -qO- 127.0.0.1", "start_period": "1m", "start_interval": "200ms"}
+    check = {"test": "wget -qO- 127.0.0.1", "start_period": "5s", "start_interval": "200ms"}
     services[WEB] |= {"depends_on": [DB], "configs": ["conf"], "healthcheck": check}
     services[WEB]["ports"].append(f"{GUARDED_PORT}:80")
     services[WEB]["volumes"] = [f"{SOCKET}:{SOCKET}"]
