@@ -1,5 +1,7 @@
 """The stores, and the verbs on images, in a folder and without a daemon."""
 
+import asyncio
+
 from sampan.engine.events import EventLog
 from sampan.engine.images.events import ImageEvents
 from sampan.engine.images.inspect import ImageInspector
@@ -45,7 +47,7 @@ class Users:
     """Containers as the image use cases see them: image id -> users."""
 
     def __init__(self):
-        self.by_image = {}
+        self.by_image, self.removing = {}, asyncio.Lock()
 
     def use(self, image, container_id, *, running=False):
         self.by_image.setdefault(image.id, []).append(ImageUser(container_id, running))

@@ -39,7 +39,7 @@ class ContainerImageUsers:
     """Finds the containers that use an image, for the verbs on images."""
 
     def __init__(self, registry: ContainerRegistry) -> None:
-        self._registry = registry
+        self._registry, self.removing = registry, registry.image_removal
 
     def users_of(self, image: Digest) -> Sequence[ImageUser]:
         return [

@@ -134,6 +134,22 @@ def test_removal_and_use_of_an_image_do_not_tear_it(engine):
     engine.docker("rmi", "other")
 
 
+def test_a_prune_never_takes_the_image_of_a_container_that_is_being_made(engine):
+    prune = '/images/prune?filters={"dangling":["false"],"label":["passing"]}'
+    with ThreadPoolExecutor(1) as pool:
+        for number in range(30):
+            path = "/images/create?fromSrc=-&repo=passing&changes=LABEL%20passing=1"
+            engine.request("POST", path, layer_tar({"file": b"%d" % number}))
+            asked = {"Image": "passing", "Cmd": ["none"]}
+            made = pool.submit(engine.request, "POST", "/containers/create?name=made", asked)
+            time.sleep(number % 3 / 1000)
+            engine.call("POST", prune)
+            has_image = engine.request("GET", "/images/passing/json")[0] == 200
+            assert made.result()[0] == (201 if has_image else 404)
+            engine.request("DELETE", "/containers/made")
+            engine.call("POST", prune)
+
+
 def test_builds_of_one_context_side_by_side_agree(engine, tmp_path):
     (tmp_path / "Dockerfile").write_text("FROM busybox\nRUN echo one > /one\nCOPY . /two\n")
     names = [f"built:{number}" for number in range(4)]

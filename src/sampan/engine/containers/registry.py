@@ -9,6 +9,7 @@ A name belongs to its container from `reserve` (before the container is committe
 All methods run on the event loop.
 """
 
+import asyncio
 import logging
 from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import (
@@ -77,6 +78,8 @@ class ContainerRegistry:
         self._names: dict[str, ContainerId] = {}
         self._image_users: dict[str, set[ContainerId]] | None = None  # made when it is asked for
         self._leaving: set[ContainerId] = set()
+        self._coming: dict[ContainerId, Container] = {}
+        self.image_removal = asyncio.Lock()  # held from a look at an image's users until it is gone
         self._lifecycle = KeyedLocks()
         self._writes = KeyedLocks()
 
@@ -263,6 +266,15 @@ class ContainerRegistry:
             self.release(name)
             raise
 
+    @contextmanager
+    def coming(self, container: Container) -> Iterator[None]:
+        """Count a container among its image's users while it is being made."""
+        self._coming[container.id] = container
+        try:
+            yield
+        finally:
+            del self._coming[container.id]
+
     # --- questions of other use cases -------------------------------------------------------------
 
     def volumes_in_use(self) -> VolumeUsers:
@@ -298,7 +310,8 @@ class ContainerRegistry:
     def using_image(self, image_id: str) -> Containers:
         """Return the containers that were made from the image or mount it."""
         found = self._map_image_users().get(image_id, ())
-        return sorted((self._records[one] for one in found), key=_CREATED)
+        users = {key: one for key, one in self._coming.items() if one.image_id == image_id}
+        return sorted((users | {one: self._records[one] for one in found}).values(), key=_CREATED)
 
     def list_images(self) -> set[str]:
         """Return the ids of the images that containers were made from or mount."""

@@ -10,7 +10,6 @@ A conflict after a name was removed is no error: the name is gone, the image sta
 time: the rules look at all images and names.
 """
 
-import asyncio
 from collections.abc import AsyncIterator, Iterable, Sequence
 from contextlib import asynccontextmanager
 from typing import Protocol
@@ -83,7 +82,6 @@ class ImageRemover(StoreUser, kw_only=True):
     users: ImageUsers
     events: ImageEvents
     garbage: Garbage
-    _lock: asyncio.Lock = field(default_factory=asyncio.Lock)
 
     async def remove(
         self,
@@ -113,7 +111,7 @@ class ImageRemover(StoreUser, kw_only=True):
     @asynccontextmanager
     async def _removing(self) -> AsyncIterator[None]:
         """Hold the lock of removals, with the parts of the newest images counted."""
-        async with self._lock:
+        async with self.users.removing:
             await self.workers.run(self.images.uses.release)
             yield
 
@@ -145,7 +143,7 @@ class ImageRemover(StoreUser, kw_only=True):
 
         Stops at the first image that has other platforms, and returns it with those after it.
         """
-        async with self._lock:
+        async with self.users.removing:
             free = [image for image in images if not self.users.users_of(image.id)]
             done = await self.workers.run(self._clear, free, untagged=untagged)
             for image, (cleared, layers) in zip(free, done, strict=False):

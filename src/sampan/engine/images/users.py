@@ -1,5 +1,6 @@
 """The containers that use an image, which this package asks for without knowing them."""
 
+import asyncio
 from collections.abc import Sequence
 from typing import Protocol
 
@@ -15,6 +16,8 @@ class ImageUser(Struct, frozen=True):
 
 class ImageUsers(Protocol):
     """Asked by removal, prune and listing, on the event loop; answers from memory."""
+
+    removing: asyncio.Lock  # new containers wait for it
 
     def users_of(self, image: Digest) -> Sequence[ImageUser]: ...
 

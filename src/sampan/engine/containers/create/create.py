@@ -44,6 +44,7 @@ from sampan.lib.labels import CONTAINER, SOCKET, UPDATE, check_labels, list_igno
 from sampan.linux.beneath import resolve_beneath
 from sampan.logs import drivers
 from sampan.network.model import BRIDGE, HOST, NONE
+from sampan.oci.digest import Digest
 from sampan.oci.image_config import ImageRunConfig
 from sampan.oci.platform import Platform, host_platform, parse_platform, serves
 from sampan.runtime.emulation import explain_unrunnable
@@ -154,6 +155,10 @@ class Creator(ContainerVerb, kw_only=True):
                 name = one.container.name or random_name(self.registry.is_taken)
                 held.enter_context(self.registry.reserved(name, one.container.id))
                 containers.append(replace(one.container, name=name))
+                held.enter_context(self.registry.coming(containers[-1]))
+            if self.registry.image_removal.locked():  # it may not have seen these containers
+                async with self.registry.image_removal:
+                    pass
             await self._make(containers, planned, held)
         for container in containers:
             self.publish(container, "create")
@@ -350,6 +355,8 @@ class Creator(ContainerVerb, kw_only=True):
 
     def _prepare(self, containers: Sequence[Container]) -> list[Container]:
         """Make homes and snapshots; return the containers that still need `_fill`."""
+        for image_id in {one.image_id for one in containers} - {resolve.NO_IMAGE}:
+            self.images.get(Digest(image_id))  # a prune may have come since the plan
         for container in containers:
             self.paths.home(container.id).mkdir(parents=True, mode=0o710)
         self.rootfs.prepare({container.id: container.chain_id for container in containers})
