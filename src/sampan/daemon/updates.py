@@ -48,6 +48,7 @@ class UpdateWiring:
             **core.shared,
             documents=core.storage.documents("update-tags"),
             images=core.storage.images,
+            pull=lambda name: self._ensure_updater().checker.pull_named(name),  # noqa: PLW0108 - late
         )
         self._reconnector: Reconnector | None = None
         self._updater: ImageUpdater | None = None

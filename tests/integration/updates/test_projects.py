@@ -113,6 +113,18 @@ def test_a_project_is_updated_in_order_and_a_rollback_bans_the_release(engine, r
     shop.await_status("up to date", "worker three mine")
 
 
+def test_a_second_rollback_lifts_the_ban_and_up_keeps_that_release(engine, registry, tmp_path):
+    shop = Shop(engine, registry, tmp_path, "latest", "digest")
+    shop.release("latest", "two")
+    shop.await_status("up to date", "worker two mine")
+    shop.compose("rollback")
+    shop.await_status("it was rolled back", "web one mine")
+    shop.compose("rollback")
+    shop.await_status("up to date", "web two mine")
+    shop.up(MORE="1")
+    assert "two" in engine.docker("exec", "p-web-1", "cat", "/main").stdout
+
+
 def test_a_later_up_keeps_the_newer_tag_or_says_that_it_goes_back(engine, registry, tmp_path):
     shop = Shop(engine, registry, tmp_path, "1.0.0", "minor")
     shop.release("1.1.0", "two")
@@ -120,6 +132,7 @@ def test_a_later_up_keeps_the_newer_tag_or_says_that_it_goes_back(engine, regist
     assert "service web keeps" in shop.up("--dry-run", check=False, MORE="1")
     assert shop.up("--rolling", MORE="1").count("service web keeps") == 1
     shop.compose("down")
+    engine.docker("rmi", "-f", shop.image.replace("1.0.0", "1.1.0"))  # as a prune does
     engine.restart()
     docker_compose = [program("docker-compose"), "-H", engine.host, *shop.words[1:], "up", "-d"]
     done = subprocess.run(docker_compose, capture_output=True, text=True, check=True)

@@ -65,6 +65,10 @@ async def _ignore_stage(_stage: str, _container: Container, _detail: str) -> Non
     return
 
 
+class AlreadyReplacing(Conflict):
+    """Another update of the container is under way."""
+
+
 class ReplaceOptions(Struct, frozen=True):
     """`image_id` stands in for the request's image, whose name the container still shows."""
 
@@ -104,7 +108,7 @@ class Replacer(ContainerVerb, kw_only=True):
         halves = (one.succession for one in self.registry.list_counterparts(old.id))
         is_tried = any(part and part.role != record.RETIRED for part in halves)
         if old.id in self._busy or old.succession or is_tried:
-            raise Conflict(f"container {old.name} is already being replaced")
+            raise AlreadyReplacing(f"container {old.name} is already being replaced")
         self._busy.add(old.id)
         outcome: list[Container | Exception] = []
 

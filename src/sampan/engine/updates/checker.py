@@ -36,6 +36,7 @@ from sampan.store.metadata import Documents
 
 KEPT_NS = 90 * 86400 * NANOS  # the history of a subject that no longer exists
 NO_PLATFORM = "it has no image for this platform"
+_ROLLED_BACK = "it was rolled back"
 
 
 class SubjectHistory(msgspec.Struct):
@@ -140,7 +141,7 @@ class ReleaseChecker(Collaborator, kw_only=True):
         self, watched: Watched, foreign: Collection[Digest]
     ) -> tuple[Sighting, Collection[str], str]:
         """Return the newest release that isn't `foreign`, the allowed tags, and any advice."""
-        reference, credentials = watched.reference, await self._read_credentials(watched)
+        reference, credentials = watched.reference, await self._read_credentials(watched.reference)
         tags, advice = [present := reference.tag or ""], ""
         if pattern := watched.rule.tags:
             offered = await self.releases.fetch_tags(reference, credentials)
@@ -155,9 +156,8 @@ class ReleaseChecker(Collaborator, kw_only=True):
                 return Sighting(tags[-1], digest, now_ns, now_ns), set(tags), advice
             tags.pop()
 
-    async def _read_credentials(self, watched: Watched) -> Credentials:
-        file, domain = self.find_logins(), watched.reference.domain
-        return await self.workers.run(read_credentials, file, domain)
+    async def _read_credentials(self, name: Reference) -> Credentials:
+        return await self.workers.run(read_credentials, self.find_logins(), name.domain)
 
     def _list_digests(self, watched: Watched, image_id: str) -> set[Digest]:
         """Return the sighted digests that are known to mean an image. Blocks."""
@@ -181,16 +181,18 @@ class ReleaseChecker(Collaborator, kw_only=True):
         ]
         if not left or left[-1][0] != "rollback" or left[-1][1] == container.image_id:
             return
-        if (
-            banned := await self.workers.run(self._list_digests, watched, left[-1][1])
-            - history.failures.keys()
-        ):
+        banned = await self.workers.run(self._list_digests, watched, left[-1][1])
+        banned -= history.failures.keys()
+        running = await self.workers.run(self._list_digests, watched, container.image_id)
+        returned = {one for one in running if history.failures.get(one) == _ROLLED_BACK}
+        if banned or returned:  # a second rollback undoes the first
             named = await self.workers.run(self.images.find_named, watched.reference)
             if named and named.image.id == left[-1][1]:  # or the next `up` would install it again
                 await self.tagger.tag(
                     container.image_id, watched.reference.name, watched.reference.tag or ""
                 )
-            history.failures |= dict.fromkeys(banned, "it was rolled back")
+            kept = {key: why for key, why in history.failures.items() if key not in returned}
+            history.failures = kept | dict.fromkeys(banned, _ROLLED_BACK)
             await self.save(watched)
 
     async def ban(self, members: list[Watched], release: Sighting, reason: str) -> None:
@@ -201,12 +203,8 @@ class ReleaseChecker(Collaborator, kw_only=True):
     async def pull(self, watched: Watched, release: Sighting, platform: Platform) -> Image:
         """Pull a release by its digest; forget it if the registry no longer has it."""
         pinned = watched.reference.without_tag().with_digest(release.digest)
-        credentials = await self._read_credentials(watched)
-        steps = self.puller.pull_reference(pinned, platform=platform, credentials=credentials)
         try:
-            async with aclosing(steps):
-                async for _ in steps:
-                    pass
+            await self.pull_named(pinned, platform)
         except ErrorAnswer as error:
             self.releases.note_refusal(pinned.domain, error)
             raise
@@ -215,6 +213,13 @@ class ReleaseChecker(Collaborator, kw_only=True):
             history.sightings = [one for one in history.sightings if one.digest != release.digest]
             raise
         return await self.workers.run(self.images.resolve, str(pinned), platform)
+
+    async def pull_named(self, name: Reference, platform: Platform | None = None) -> None:
+        credentials = await self._read_credentials(name)
+        steps = self.puller.pull_reference(name, platform=platform, credentials=credentials)
+        async with aclosing(steps):
+            async for _ in steps:
+                pass
 
     async def move_tag(self, watched: Watched, release: Sighting) -> None:
         await self.tagger.tag(

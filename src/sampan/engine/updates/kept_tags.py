@@ -5,6 +5,7 @@ which still names the file's image. Its tag is stored by service, so that it out
 """
 
 import asyncio
+from collections.abc import Awaitable, Callable
 
 import msgspec
 from msgspec import field
@@ -12,9 +13,9 @@ from msgspec.structs import replace
 
 from sampan.engine.containers.record import Container
 from sampan.engine.containers.verb import ContainerVerb
-from sampan.errors import Conflict, InvalidArgument
+from sampan.errors import Conflict, InvalidArgument, SampanError
 from sampan.lib.labels import COMPOSE, UPDATE, read_labels
-from sampan.oci.reference import parse_reference
+from sampan.oci.reference import Reference, parse_reference
 from sampan.oci.tags import compare_images
 from sampan.store.images import ImageStore
 from sampan.store.metadata import Documents
@@ -29,6 +30,7 @@ class _Kept(msgspec.Struct, frozen=True):
 class KeptTags(ContainerVerb, kw_only=True):
     documents: Documents
     images: ImageStore
+    pull: Callable[[Reference], Awaitable[None]]
     _kept: dict[str, _Kept] = field(default_factory=dict)  # by project/service
     _writing: asyncio.Lock = field(default_factory=asyncio.Lock)
 
@@ -63,7 +65,7 @@ class KeptTags(ContainerVerb, kw_only=True):
     async def choose_image(self, request: CreateRequest) -> tuple[CreateRequest, list[str]]:
         """Return the request with the image that its service keeps, and any warning.
 
-        Raises Conflict if that image was removed.
+        Raises Conflict if that image was removed and can't be pulled.
         """
         labels = request.Labels or {}
         project, service = labels.get(f"{COMPOSE}project"), labels.get(f"{COMPOSE}service")
@@ -77,12 +79,15 @@ class KeptTags(ContainerVerb, kw_only=True):
             is_kept, text = compare_images(request.Image, kept.image, rules)
         except InvalidArgument:  # an image's id
             return request, []
-        if is_kept and not await self.workers.run(
-            self.images.find_named, parse_reference(kept.image).with_default_tag()
-        ):
+        name = parse_reference(kept.image).with_default_tag()
+        try:
+            if is_kept and not await self.workers.run(self.images.find_named, name):
+                await self.pull(name)  # the client pulls only the file's tag
+        except SampanError as error:
             raise Conflict(
-                f"service {service} was automatically updated to {kept.image}, which is gone",
+                f"service {service} was automatically updated to {kept.image}, which is gone: "
+                + error.message,
                 hint=f"pull it, or name it in the file; without {UPDATE} the file's tag applies",
-            )
+            ) from error
         warnings = [f"service {service} {text}"] if text else []
         return replace(request, Image=kept.image) if is_kept else request, warnings

@@ -22,9 +22,12 @@ from msgspec import field
 
 from sampan.engine.causes import AUTOMATIC_UPDATE, caused_by
 from sampan.engine.containers.record import Container
+from sampan.engine.containers.registry import NoSuchContainer
+from sampan.engine.containers.run.remove import RemovalInProgress
 from sampan.engine.containers.verb import ContainerVerb
 from sampan.engine.replacement.history import name_history
 from sampan.engine.replacement.readiness import UpdateCalledOff
+from sampan.engine.replacement.replacer import AlreadyReplacing
 from sampan.engine.replacement.undo import ReplaceFailed
 from sampan.engine.updates import rules
 from sampan.engine.updates.checker import NO_PLATFORM, ReleaseChecker, RoundAnswers, Watched
@@ -41,6 +44,7 @@ from sampan.oci.digest import Digest
 from sampan.oci.platform import PlatformMismatch, PlatformMissing
 from sampan.oci.reference import parse_reference
 from sampan.registry.failures import ErrorAnswer
+from sampan.store.image_rows import NoSuchImage
 from sampan.store.trees.members import NoSpace, is_full
 
 log = logging.getLogger(__name__)
@@ -48,6 +52,7 @@ log = logging.getLogger(__name__)
 TICK_S = 60.0
 RETRY_NS = 300 * NANOS  # after a registry's passing fault
 LASTING_S = 86400.0  # after which the owner is told of such a fault
+_PASSING = Unavailable, NoSuchImage  # a prune may come between a pull and the image's use
 
 
 class UpdateSettings(msgspec.Struct, frozen=True):
@@ -235,9 +240,11 @@ class ImageUpdater(ContainerVerb, kw_only=True):
         """Note the block's failure. A passing one is tried again soon, and told if it lasts."""
         try:
             yield
+        except (NoSuchContainer, RemovalInProgress, AlreadyReplacing) as error:  # a user came first
+            log.info(fields("update.overtaken", name=members[0].container.name, why=error.message))
         except SampanError as error:
             first, status = members[0], error.status if isinstance(error, ErrorAnswer) else 0
-            is_passing = isinstance(error, Unavailable) or status == 429 or status >= 500
+            is_passing = isinstance(error, _PASSING) or status == 429 or status >= 500
             for one in members:
                 self._note_problem(one.container, error)
                 if is_passing:  # the window may end before the interval does
