@@ -236,7 +236,7 @@ prepare_nights() { # updates, undo, backups, jobs, alerts, a domain and a restri
     docker run --rm -v forgotten:/data busybox sh -c 'echo kept >/data/file'
     quietly docker volume rm forgotten
 }
-has_run_job() { [ -n "$(docker events --since "@$1" --until 0s -f type=container -f event=die --format '{{.Actor.Attributes.name}}' | grep tick)" ]; }
+has_run_job() { [ -n "$(docker events --since "$1" --until 0s -f type=container -f event=die --format '{{.Actor.Attributes.name}}' | grep tick)" ]; }
 check_nights() {
     local booted
     booted=$(date -d "$(uptime -s)" +%s)

@@ -131,7 +131,7 @@ def lose(turn):
     words = ("sampan", "restore", "--from", *server.repository, "--backup", saved.name)
     is_done, _ = turn.run(*words)
     is_mixed = turn.is_beside("up update down undo")
-    if not is_done and turn.has_rival:
+    if not is_done and turn.has_rival and not turn.is_beside("lose"):
         year.others_done.wait()
         with year.restarting:
             is_done, _ = turn.run(*words)

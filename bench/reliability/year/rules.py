@@ -279,7 +279,8 @@ def undo(turn):
         contents += [year.keep(DB)] if turn.is_beside(REMOVERS) else []
         back = choose(data=contents)
         turn.effects[DB].append(perhaps(change(data=None), back) if is_cut else back)
-        turn.effects[DB] += [STOP, START] * (turn.before[DB].phase == RUNNING and not is_cut)
+        if turn.before[DB].phase == RUNNING and not is_cut:
+            turn.effects[DB] += [STOP, perhaps(START) if turn.has_rival else START]
     elif "is empty now" in said:
         turn.effects[DB].append(change(data=Content()))
 

@@ -222,8 +222,6 @@ class StepRun:
                 _DURATIONS_S[turn.words] = time.monotonic() - begun_s
 
         self.year.others_done.clear()
-        if self.step.first == self.step.second:
-            self.year.others_done.set()
         delays_s = 0, _DURATIONS_S[self.step.first] * self.step.percent / 100
         with ThreadPoolExecutor() as threads:
             list(threads.map(act, self.turns, delays_s))
