@@ -253,7 +253,7 @@ check_nights() {
     quietly shop down -v 2>&1
     quietly sampan restore --project shop
     await shows one
-    quietly sampan job rm -f tick
+    quietly sampan job rm --runs remove tick
     quietly sampan backup --schedule off
     systemctl stop receiver
     clear_containers
