@@ -138,8 +138,10 @@ def _ask_for_scope() -> None:
     if busctl is None or CgroupLayout.detect().version is not CgroupVersion.V2:
         return
     call = _SCOPE_CALL.format(pid=os.getpid()).split()
+    # After `su` the variable still names root's bus; without it busctl finds the account's.
+    own = {key: value for key, value in os.environ.items() if key != "DBUS_SESSION_BUS_ADDRESS"}
     with suppress(subprocess.SubprocessError):
-        subprocess.run([busctl, *call], capture_output=True, timeout=_ANSWER_S, check=True)
+        subprocess.run([busctl, *call], env=own, capture_output=True, timeout=_ANSWER_S, check=True)
         deadline = time.monotonic() + _ANSWER_S
         while not find_delegated_groups() and time.monotonic() < deadline:  # a job does the move
             time.sleep(0.01)
