@@ -15,7 +15,7 @@ from bench.reliability.year.model import (
 )
 from bench.reliability.year.rules import CHANGERS, REMOVERS, START, STOP
 from bench.reliability.year.server import read_records
-from bench.reliability.year.services import CONTAINERS, DB, SERVICES, STORES, WEB
+from bench.reliability.year.services import CONTAINERS, DB, NOTES, SERVICES, STORES, WEB
 from bench.reliability.year.turn import rule
 
 BACKUP, RESTORE_TEST, JOB = "the backup", "the restore test", "job tidy"  # subjects of alerts
@@ -79,7 +79,16 @@ def backup(turn, quality):
     def note(seen, _now):
         year.is_testable = is_done and not turn.is_beside(f"{_ONE_AT_A_TIME} {CHANGERS}")
         if is_done and found:
-            year.saved = SavedBackup(found[1], seen, ledger, not turn.is_beside("lose"))
+            limit = year.customers.take_number()  # it may have this step's records too
+            states = {
+                key: {
+                    one._replace(data=one.data and one.data._replace(limit=limit)) for one in some
+                }
+                for key, some in seen.items()
+            }
+            # A bind mount is saved only with a container that has it.
+            states[NOTES] |= {one._replace(data=None) for one in seen[NOTES] if one.phase == ABSENT}
+            year.saved = SavedBackup(found[1], states, ledger, not turn.is_beside("lose"))
 
     turn.sequels.append(note)
 

@@ -224,12 +224,17 @@ def down(turn, target):
         is_done, _ = turn.run("docker", "rm", "-f", NOTES)
         turn.effects[NOTES].append(REMOVE if is_done else perhaps(STOP, REMOVE))
         return
+    # An `up` beside a `down` may leave a volume without labels, which Docker Compose spares too.
+    is_foreign = False
+    with suppress(OSError, HTTPException):  # the daemon is away
+        volume = turn.server.find("/volumes/shop_data")
+        is_foreign = bool(volume) and not volume["Labels"]
     is_done, said = turn.run("compose", "down", "-v")
     turn.drops.add(DB)
     drop = change(data=None)
     for service in (WEB, DB):
         turn.effects[service] += [perhaps(STOP), REMOVE if is_done else perhaps(REMOVE)]
-    is_kept = not is_done or (turn.has_rival and "in use" in said)
+    is_kept = is_foreign or not is_done or (turn.has_rival and "in use" in said)
     turn.effects[DB].append(perhaps(_if_absent(drop)) if is_kept else drop)
 
 

@@ -304,6 +304,6 @@ class StepRun:
             is_down = self.step == Step(("down", "shop")) and year.memory[DB].state.data
             was_absent = year.memory[DB].state.phase == year.memory[WEB].state.phase == ABSENT
             is_up = self.step == Step(("up", "shop")) and was_absent and not year.has_trap(WEB)
-            year.is_undo_due = bool(is_down) or (is_up and year.is_undo_due)
+            year.is_undo_due = (bool(is_down) and not now[DB].data) or (is_up and year.is_undo_due)
         for service, memory in year.memory.items():
             memory.state, memory.container = now[service], self.sights[service].container
