@@ -113,6 +113,7 @@ check_limits() {
 }
 
 check_rootless() { # an account's own engine has limits, as its service and from a shell
+    ensure_service
     local pid read='cd /sys/fs/cgroup; cat memory.max cpu.max pids.max | xargs'
     id ann >/dev/null 2>&1 || useradd -m ann
     loginctl enable-linger ann

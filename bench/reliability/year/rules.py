@@ -304,7 +304,8 @@ def clock(turn, seconds):
     """Set the engine's time of day so many seconds after the true one."""
     turn.year.is_aged |= int(seconds) > 3600
     turn.year.clock_set_s = time.monotonic()
-    turn.server.clock.set_ahead(int(seconds))
+    with turn.year.writing:
+        turn.server.clock.set_ahead(int(seconds))
 
 
 @rule("KILL, KILL, KILL, TERM")
