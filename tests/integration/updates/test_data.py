@@ -177,6 +177,16 @@ def test_a_stop_during_an_update_stops_both_versions(engine, tmp_path, verb, upd
     assert site.count_containers() == 1
 
 
+def test_a_removal_during_an_update_sets_the_data_back(engine, tmp_path):
+    site = Writer(engine, tmp_path)
+    with site.hold() as client:
+        eventually(lambda: "2" in site.read_runs())
+        engine.docker("rm", "-f", "site-web-1")
+        assert site.read_runs() == ["1", "end"]
+        assert client.wait(60) == 1
+    assert site.count_containers() == 0
+
+
 def test_the_removal_of_the_hidden_container_brings_the_old_one_back(engine, tmp_path):
     site = Writer(engine, tmp_path)
     with site.hold() as client:

@@ -3,7 +3,7 @@
 A container that is being replaced (engine/replacement) has a hidden counterpart. The id or name of
 either stands for both. Outside of updates each verb is the plain one.
 
-    stop, kill        end both, and call the update off
+    stop, kill, rm    end both, and call the update off
     pause, signals    go to the halves that run; the update waits during a pause
     update, connect   change both
     start             has nothing to do
@@ -70,6 +70,13 @@ class ServiceVerbs(ContainerVerb, kw_only=True):
             for half in halves:
                 with suppress(CannotKill, NotFound):
                     await self.stopper.kill(half.id, signal_name)
+
+    async def prepare_removal(self, text: str, *, force: bool) -> None:
+        """Undo a stop-first update of a container that is to be removed: its data go back."""
+        named = self.registry.find(text)
+        if named and (force or not named.state.running) and self.registry.find_stand_in(named.id):
+            with suppress(NotModified, NotFound):
+                await self.stop(named.id, 0, "KILL")
 
     async def pause(self, text: str) -> None:
         for half in await self._list_serving(text):

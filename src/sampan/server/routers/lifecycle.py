@@ -128,6 +128,8 @@ class LifecycleRouter(Collaborator, kw_only=True):
         return call.reply(ContainerUpdated(Warnings=list(warnings) or None))
 
     async def remove(self, call: EngineCall) -> web.Response:
+        if not call.flag("link"):
+            await self.verbs.prepare_removal(call.params["id"], force=call.flag("force"))
         with call.using_trash():
             await self.remover.remove(
                 call.params["id"],
