@@ -24,7 +24,7 @@ from typing import Any
 from urllib.parse import urlencode
 
 from integration.forks import SAMPAN, Fork, launch
-from integration.leftovers import bridges_of, remains, tag_of
+from integration.leftovers import bridges_of, identify, remains, tag_of
 from programs import program
 from tarballs import bare, make_tar
 
@@ -107,7 +107,7 @@ class Engine:
         self.process: subprocess.Popen[bytes] | Fork | None = None
         self.has_run = False
         self.bridges: set[str] = set()  # of user-defined networks, ever
-        self.children: set[int] = set()  # of the daemons, ever
+        self.children: set[tuple] = set()  # of the daemons, ever
         self.log = self.home / "daemon.log"
 
     def start(self) -> None:
@@ -199,7 +199,7 @@ class Engine:
     def _note_what_there_is(self) -> None:
         for path in Path(f"/proc/{self.process.pid}/task").glob("*/children"):
             with suppress(OSError):
-                self.children |= {int(word) for word in path.read_text().split()}
+                self.children |= set(map(identify, path.read_text().split()))
         self.bridges |= bridges_of(self.tag)
 
     def docker(self, *args: str | Path, **options) -> subprocess.CompletedProcess[str]:

@@ -11,6 +11,8 @@ import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 
+from sampan.linux.pidfd import read_start_tick
+
 CGROUPS = Path("/sys/fs/cgroup")
 
 
@@ -25,7 +27,7 @@ def bridges_of(tag: str) -> set[str]:
     return set(re.findall('"([^"]+)"', known))
 
 
-def remains(home: Path, tag: str, bridges: set[str], children: set[int]) -> list[str]:
+def remains(home: Path, tag: str, bridges: set[str], children: set[tuple]) -> list[str]:
     """`bridges` and `children` are what its daemons had at their ends."""
     mounts = Path("/proc/self/mountinfo").read_text().splitlines()
     links = [path.name for path in Path("/sys/class/net").iterdir()]
@@ -44,7 +46,7 @@ def remains(home: Path, tag: str, bridges: set[str], children: set[int]) -> list
     ]
 
 
-def _processes(home: Path, tag: str, children: set[int]) -> Iterator[str]:
+def _processes(home: Path, tag: str, children: set[tuple]) -> Iterator[str]:
     """Find programs by command line, monitors and forks by open files, containers by cgroup."""
     for entry in Path("/proc").iterdir():
         if entry.name.isdigit():
@@ -56,12 +58,17 @@ def _processes(home: Path, tag: str, children: set[int]) -> Iterator[str]:
                     str(home) in command
                     or f"/sampan-{tag}" in (entry / "cgroup").read_text()
                     or (is_unnamed and _holds_files_below(entry, home))
-                    or (name == "sampan-zygote" and int(entry.name) in children)
+                    or (name == "sampan-zygote" and identify(entry.name) in children)
                 )
             except OSError:  # it has ended meanwhile
                 continue
             if ours:
                 yield f"process {entry.name} {name}"
+
+
+def identify(pid: str) -> tuple:
+    """Return what tells a process from a later one with its pid."""
+    return pid, read_start_tick(int(pid))
 
 
 def _has_ended(process: Path) -> bool:

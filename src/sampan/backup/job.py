@@ -186,7 +186,10 @@ def main(kind: str, folder: str, socket: str) -> None:
     request = msgspec.json.decode(sys.stdin.buffer.readline(), type=model.BackupRequest)
     threading.Thread(target=_end_with_daemon, daemon=True).start()
     client = Client(EngineAddress(f"unix://{socket}"))
-    send(outcome=BackupJob(Path(folder), client, request).run(kind))
+    try:
+        send(outcome=BackupJob(Path(folder), client, request).run(kind))
+    except BrokenPipeError:  # the daemon has ended, and the next one tells of this job
+        os.killpg(0, signal.SIGKILL)
 
 
 if __name__ == "__main__":
