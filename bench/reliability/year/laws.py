@@ -107,12 +107,13 @@ def check_new_records(step):
     copies = {folder: read_records(folder) for folder in step.copies}
     for store in STORES:
         sight, memory = step.sights[store], step.year.memory[store]
-        dropped_s = max((one.ended_s for one in step.turns if store in one.drops), default=0)
+        ends_s = [one.ended_s for one in step.turns if store in one.drops]
         for record in step.year.customers.written[store]:
             places = [str(folder) for folder, some in copies.items() if record.number in some]
             is_undone = record.container not in {memory.container, sight.container}
             is_kept = any("/replaced-" in one for one in places) and is_undone
-            is_kept |= bool(places) and record.sent_s < dropped_s
+            # Of two rollbacks, only the second one's replaced content stays.
+            is_kept |= (bool(places) or len(ends_s) > 1) and record.sent_s < max(ends_s, default=0)
             if record.number not in sight.records and not is_kept:
                 yield f"no confirmed record is lost: {store} lacks {record}, which is in {places}"
                 break
