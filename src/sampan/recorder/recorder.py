@@ -138,7 +138,8 @@ class Recorder(ContainerVerb, kw_only=True, dict=True):
 
     async def _take_notes(self) -> None:
         if not self._is_restored:
-            self._is_restored, containers = True, self.registry.list()
+            self._is_restored, failed = True, self.registry.found_failed
+            containers = [failed.pop(one.id, one) for one in self.registry.list()]
             self._catch_up(containers, await self.workers.run(self._restore, containers))
         notes = self.events.notes
         batch = [notes.popleft() for _ in range(len(notes))]

@@ -140,10 +140,33 @@ def test_messages_wait_for_the_receiver_across_a_killed_daemon(night, engine):
     assert [one["event"] for one in night.inbox.list_about("waits")] == ["problem", "resolved"]
 
 
+def test_a_crash_that_a_killed_daemon_did_not_record_is_told(night, engine, tmp_path):
+    def is_waiting():
+        found = engine.inspect("unseen")
+        return found["RestartCount"] > 3 and found["State"]["Restarting"]
+
+    script = "[ -e /flags/well ] || exit 3; exec sleep 600"
+    night.inbox.status = 503
+    engine.docker("run", BUSYBOX, "true")
+    engine.stop()
+    earlier = (file := engine.home / "data/recorder.db").read_bytes()
+    engine.start()
+    night.run("unseen", script, "--restart", "always", "-v", f"{tmp_path}:/flags")
+    eventually(is_waiting)
+    engine.stop(signal.SIGKILL)
+    file.with_name("recorder.db-wal").unlink(missing_ok=True)
+    file.write_bytes(earlier)
+    (tmp_path / "well").touch()
+    time.sleep(2)  # its restart is due at once
+    night.inbox.status = 200
+    engine.start()
+    assert "status 3" in night.inbox.await_one("unseen")["text"]
+
+
 def test_what_a_reboot_leaves_down_is_a_problem(night, engine):
     engine.start_idle("stays-down")
     engine.start_idle("comes-back", "--restart", "always")
-    power_cut._reboot(engine)
+    power_cut.reboot(engine)
     engine.start()
     assert "was found down" in night.inbox.await_one("stays-down")["text"]
     assert "comes-back" not in read_problems(engine)

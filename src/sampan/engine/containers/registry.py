@@ -78,6 +78,7 @@ class ContainerRegistry:
         self._names: dict[str, ContainerId] = {}
         self._image_users: dict[str, set[ContainerId]] | None = None  # made when it is asked for
         self._leaving: set[ContainerId] = set()
+        self.found_failed: dict[ContainerId, Container] = {}  # as loaded, before any restart
         self._coming: dict[ContainerId, Container] = {}
         self.image_removal = asyncio.Lock()  # held from a look at an image's users until it is gone
         self._lifecycle = KeyedLocks()
@@ -88,6 +89,8 @@ class ContainerRegistry:
             container = record.decode(body)
             self._records[container.id] = container
             self._names[container.name] = container.id
+            if container.state.restarting:
+                self.found_failed[container.id] = container
 
     # --- lookup -----------------------------------------------------------------------------------
 
