@@ -1,12 +1,13 @@
 """What updates, and commands during them, do to a service's data."""
 
 import time
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
 from bench.reliability import migrations
 from bench.reliability.updates import Site
-from integration.harness import eventually
+from integration.harness import BUSYBOX, eventually
 
 # Each version notes its start in the data, and is ready unless the file `wait-VERSION` is there.
 SCRIPT = """echo $VERSION >>/data/runs; trap 'echo end >>/data/runs; exit' TERM
@@ -175,6 +176,21 @@ def test_a_stop_during_an_update_stops_both_versions(engine, tmp_path, verb, upd
     assert site.read_runs() == (["1", "2"] if update else ["1", "end"])
     assert "FAILED (the container was stopped meanwhile)" in site.compose("history").stdout
     assert site.count_containers() == 1
+
+
+def test_a_start_beside_the_update_of_a_stopped_container_holds(engine):
+    config = {"Image": BUSYBOX, "Cmd": ["sleep", "600"], "StopSignal": "KILL"}
+    config["Labels"] = {"org.sampan.update.monitor": "0s", "org.sampan.update.drain": "0s"}
+    engine.call("POST", "/containers/create?name=idle", config)
+    with ThreadPoolExecutor(1) as pool:
+        for number in range(12):
+            path = "/sampan/containers/idle/replace"
+            replacing = pool.submit(engine.request, "POST", path, {"Config": config})
+            time.sleep(number % 4 / 1000)
+            engine.call("POST", "/containers/idle/start")
+            assert replacing.result()[0] == 200
+            assert engine.read_state("idle")["Running"]
+            engine.call("POST", "/containers/idle/stop")
 
 
 def test_a_removal_during_an_update_sets_the_data_back(engine, tmp_path):

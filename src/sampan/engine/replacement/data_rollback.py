@@ -94,7 +94,7 @@ class DataRollback(ContainerVerb, kw_only=True):
                 await self.live.freezes.wait(one)  # a backup comes first
                 with suppress(NotModified):
                     await self.replacer.stopper.stop(one.id)
-                    undo.push_async_callback(self.replacer.starter.start, one.id)
+                    undo.push_async_callback(self._start, one)
             stopped = {one.id for one in users}  # nobody may start them on half of the data
             async with self.live.freezes.hold(self.registry, lambda one: one.id in stopped):
                 for place, name in snapshots.items():
@@ -110,8 +110,12 @@ class DataRollback(ContainerVerb, kw_only=True):
             undo.pop_all()
         for one in reversed(users):  # also those that a killed daemon had stopped for this
             if one.id not in replaced and self.registry.get(one.id).state.manually_stopped:
-                await self.replacer.starter.start(one.id)
+                await self._start(one)
                 try:
                     await self.replacer.check_first(one.id)
                 except Conflict as error:
                     raise Conflict(f"the data are back, but {error.message}") from error
+
+    async def _start(self, container: Container) -> None:
+        with suppress(NotModified):  # a user was quicker
+            await self.replacer.starter.start(container.id)

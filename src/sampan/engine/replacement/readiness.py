@@ -6,7 +6,7 @@ from collections.abc import Callable, Collection, Iterator
 from contextlib import suppress
 from pathlib import Path
 
-from sampan.engine.containers.record import HEALTH_HEALTHY, Container
+from sampan.engine.containers.record import HEALTH_HEALTHY, UNSTARTED, Container
 from sampan.engine.containers.registry import ContainerRegistry
 from sampan.engine.containers.run.health import HealthChecks
 from sampan.engine.containers.verb import ContainerVerb
@@ -50,7 +50,7 @@ def _is_loopback(text: str) -> bool:
 
 
 def check_wanted(new_id: ContainerId, registry: ContainerRegistry) -> None:
-    """Raise UpdateCalledOff if a user has stopped, removed or renamed the service meanwhile."""
+    """Raise UpdateCalledOff if a user has stopped, started, removed or renamed the service."""
     new = registry.find(new_id)
     part = new.succession if new else None
     old = registry.find(part.other) if part else None
@@ -58,6 +58,8 @@ def check_wanted(new_id: ContainerId, registry: ContainerRegistry) -> None:
         raise UpdateCalledOff("the container was removed or renamed meanwhile")
     if part.called_off or (part.is_beside and old.state.manually_stopped and not old.state.running):
         raise UpdateCalledOff("the container was stopped meanwhile")
+    if part.role == UNSTARTED and old.state.running:  # its successor would leave it stopped
+        raise UpdateCalledOff("the container was started meanwhile")
 
 
 class ReadinessWatch(ContainerVerb, kw_only=True):

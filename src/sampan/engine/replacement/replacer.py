@@ -148,6 +148,10 @@ class Replacer(ContainerVerb, kw_only=True):
                 await begin()
             if new.part.role != record.UNSTARTED:
                 await self._await_ready(self.registry.get(new.id))
+            else:
+                await self.stopper.wait_settled(
+                    old_id
+                )  # a start may have come before the successor
             heir = await self.handover.commit(old_id, new.id, read_policy(new.own_labels).drain_s)
         except Exception as error:
             if any(map(self.stopper.restarts.is_held, (old_id, new.id))):
