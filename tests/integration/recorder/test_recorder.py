@@ -10,6 +10,7 @@ import pytest
 
 from bench.reliability import nights, power_cut
 from integration.harness import BUSYBOX, eventually
+from integration.killing import Progress, kill, wait_until
 from integration.recorder.inbox import Inbox
 from integration.small_disk import SmallDisk
 from programs import program
@@ -140,25 +141,21 @@ def test_messages_wait_for_the_receiver_across_a_killed_daemon(night, engine):
     assert [one["event"] for one in night.inbox.list_about("waits")] == ["problem", "resolved"]
 
 
-def test_a_crash_that_a_killed_daemon_did_not_record_is_told(night, engine, tmp_path):
-    def is_waiting():
-        found = engine.inspect("unseen")
-        return found["RestartCount"] > 3 and found["State"]["Restarting"]
-
-    script = "[ -e /flags/well ] || exit 3; exec sleep 600"
+def test_a_crash_that_a_killed_daemon_did_not_record_is_told(night, engine, tmp_path, monkeypatch):
+    script = "[ -e /flags/well ] || { sleep 1; exit 3; }; exec sleep 600"
     night.inbox.status = 503
     engine.docker("run", BUSYBOX, "true")
     engine.stop()
     earlier = (file := engine.home / "data/recorder.db").read_bytes()
     engine.start()
     night.run("unseen", script, "--restart", "always", "-v", f"{tmp_path}:/flags")
-    eventually(is_waiting)
-    engine.stop(signal.SIGKILL)
+    wait_until(lambda: Progress(engine).says('"restarting":true'), "it doesn't crash")
+    kill(engine)
     file.with_name("recorder.db-wal").unlink(missing_ok=True)
     file.write_bytes(earlier)
     (tmp_path / "well").touch()
-    time.sleep(2)  # its restart is due at once
     night.inbox.status = 200
+    monkeypatch.setattr(engine, "may_fork", False)  # a real start loads the recorder late
     engine.start()
     assert "status 3" in night.inbox.await_one("unseen")["text"]
 
