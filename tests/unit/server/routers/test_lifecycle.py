@@ -47,6 +47,9 @@ class Engine:
     async def kill(self, text, signal_name=""):
         self.asked.append(("kill", text, signal_name))
 
+    async def prepare_removal(self, text, *, force):
+        self.asked.append(("prepare_removal", text, force))
+
     async def remove(self, text, *, force=False, volumes=False, link=False):
         self.asked.append(("remove", text, force, volumes, link))
 
@@ -139,6 +142,7 @@ async def test_verbs_pass_their_parameters(client, engine):
         ("restart", "x", None, None),
         ("kill", "x", "HUP"),
         ("rename", "x", "y"),
+        ("prepare_removal", "x", True),
         ("remove", "x", True, True, False),
         ("remove", "x/alias", False, False, True),
     ]
