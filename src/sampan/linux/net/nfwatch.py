@@ -47,7 +47,11 @@ class RulesetWatch:
         self._pending: list[tuple[int, str]] = []
         self._own_thread = own_thread
         if not _is_first_namespace():
-            self._own_thread = self._learn_own_id()
+            try:
+                self._own_thread = self._learn_own_id()
+            except BaseException:
+                self.close()
+                raise
 
     def fileno(self) -> int:
         return self._socket.fileno()
