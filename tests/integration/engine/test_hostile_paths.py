@@ -119,9 +119,10 @@ def test_other_users_of_the_host_have_no_way_to_a_containers_files(engine):
     identifier = engine.inspect("cc")["Id"]
     engine.docker("volume", "create", "private")
     volume = engine.docker("volume", "inspect", "-f", "{{.Mountpoint}}", "private").stdout.strip()
+    nobody = {"user": 65534, "group": 65534, "extra_groups": []}
     for path in (engine.home / "exec/rootfs" / identifier / "bin/busybox", volume):
         assert Path(path).exists()
-        tried = subprocess.run(["test", "-e", path], user=65534, group=65534, check=False)
+        tried = subprocess.run(["test", "-e", path], **nobody, check=False)
         assert tried.returncode == 1, path
 
 
