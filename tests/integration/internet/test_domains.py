@@ -3,6 +3,7 @@
 import os
 import signal
 import threading
+import time
 from contextlib import closing, contextmanager, suppress
 from pathlib import Path
 
@@ -200,6 +201,7 @@ def test_a_renewal_that_fails_is_a_problem(machine):
         run_site(machine, "brief", "brief.test")
         eventually(lambda: machine.describe("brief.test")["Expires"])
     machine.await_error("brief.test", "its renewal is overdue")
+    time.sleep(4)  # Caddy rounds a certificate's end up, so it finds the renewal due later
     os.kill(machine.find_caddy(), signal.SIGKILL)  # it looks at its start, then every ten minutes
     machine.await_error("brief.test", "the authority can't be reached")
 
