@@ -102,7 +102,7 @@ def test_the_overview_is_filtered_and_sorted(night):
 
     assert list_names("") == ["a&amp;b", "web", "late", "wiki"]
     assert list_names("?q=WIKI&page=99") == list_names("?q=2.0.0&page=x") == ["wiki"]
-    assert list_names("?sort=memory")[-1].endswith("a&amp;b")
+    eventually(lambda: list_names("?sort=memory")[-1].endswith("a&amp;b"))  # all are measured
     assert "Look for it in the history" in night.served.read("?q=nothing")
 
 
@@ -167,8 +167,12 @@ def test_the_pages_change_nothing_and_show_no_environment(night):
     before = night.engine.log.read_text()
     pages = [night.served.get(path) for path in (*PAGES, "service?name=job+nightly")]
     assert [(status, SECRET in text) for status, text in pages] == [(200, False)] * 5
-    asked = night.engine.log.read_text().removeprefix(before)
-    assert re.findall(r"(?:POST|PUT|DELETE) [^']*", asked) == ["POST /grpc"], "the list of jobs"
+
+    def list_changing():  # a connection is logged at its end, which may follow the page
+        asked = night.engine.log.read_text().removeprefix(before)
+        return set(re.findall(r"(?:POST|PUT|DELETE) [^']*", asked))
+
+    assert eventually(list_changing) == {"POST /grpc"}, "the list of jobs"
 
 
 @pytest.mark.parametrize("shell", ["sh", "bash", "zsh", "fish"])

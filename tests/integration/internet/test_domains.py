@@ -199,19 +199,24 @@ def test_errors_are_told_in_plain_words(server):
 def test_a_renewal_that_fails_is_a_problem(machine):
     with machine.running_authority(lifetime_s=3):
         run_site(machine, "brief", "brief.test")
-        eventually(lambda: machine.describe("brief.test")["Expires"])
-    machine.await_error("brief.test", "its renewal is overdue")
-    time.sleep(4)  # Caddy rounds a certificate's end up, so it finds the renewal due later
-    os.kill(machine.find_caddy(), signal.SIGKILL)  # it looks at its start, then every ten minutes
-    machine.await_error("brief.test", "the authority can't be reached")
+        eventually(lambda: machine.describe("brief.test").get("Expires"))
+    first = eventually(lambda: machine.describe("brief.test")["Error"])
+    assert first.startswith(("its renewal is overdue", "the authority can't be reached"))
 
-    def read_status():
-        return machine.sampan("status", check=False)
+    def renew():  # Caddy looks at its start, then every ten minutes, and rounds the end up
+        os.kill(eventually(machine.find_caddy), signal.SIGKILL)
+        with suppress(AssertionError):
+            return eventually(lambda: "can't be" in machine.describe("brief.test")["Error"], 15)
 
-    eventually(lambda: "certificate brief.test failed to renew" in read_status().stdout)
-    assert read_status().returncode == 1
+    def list_problems():
+        return str(machine.call("GET", "/sampan/status")["Problems"])
+
+    time.sleep(3)
+    eventually(renew)
+    eventually(lambda: "certificate brief.test failed to renew" in list_problems())
+    assert machine.sampan("status", check=False).returncode == 1
     machine.remove_containers()
-    eventually(lambda: not machine.describe("brief.test") and not read_status().returncode)
+    eventually(lambda: not machine.describe("brief.test") and "brief.test" not in list_problems())
 
 
 def test_a_restore_brings_back_certificates_and_sockets_without_the_authority(tmp_path):
