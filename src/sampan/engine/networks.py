@@ -12,6 +12,7 @@ import msgspec
 from msgspec.structs import replace
 
 from sampan.engine.containers.create.names import check_length
+from sampan.engine.containers.record import Container
 from sampan.engine.containers.registry import ContainerRegistry
 from sampan.engine.events import EventLog
 from sampan.engine.trash.rules import NETWORK
@@ -101,6 +102,10 @@ class LocalNetworks(Collaborator, kw_only=True):
     async def remove(self, text: str) -> None:
         """Remove a network. Raises Denied if it is predefined or has endpoints."""
         network = await self.service.get(text)
+        for one in self.containers.list():
+            if one.succession and network.id in _list_network_ids(one):
+                name = one.succession.name
+                raise Denied(f"network {network.name} is in use by the update of {name}")
         async with self._keeping([network]):
             await self.service.remove(network.id)
         if not network.config_only:
@@ -142,10 +147,15 @@ class LocalNetworks(Collaborator, kw_only=True):
             before_ns = min(map(gotime.parse_moment_ns, until)) if until else None
         except ValueError as error:
             raise InvalidFilter("until", until[0]) from error
+        networks = await self.service.list()
+        # These may be between two runs, and so without an endpoint.
+        returning = [one for one in self.containers.list() if one.succession or one.state.running]
+        needed = {identifier for one in returning for identifier in _list_network_ids(one)}
         return [
             network
-            for network in await self.service.list()
+            for network in networks
             if not network.config_only
+            and network.id not in needed
             and network.scope == "local"
             and (before_ns is None or network.created_ns < before_ns)
             and filters.match_labels(network.labels)
@@ -181,6 +191,10 @@ class LocalNetworks(Collaborator, kw_only=True):
     def _publish(self, action: str, network: LocalNetwork) -> None:
         attributes = {"name": network.name, "type": network.driver}
         self.events.publish("network", action, network.id, attributes)
+
+
+def _list_network_ids(container: Container) -> list[str]:
+    return [one.network_id for one in container.networks.values()]
 
 
 def view(network: LocalNetwork, containers: dict[str, NetworkContainer]) -> NetworkView:

@@ -203,6 +203,19 @@ def test_a_removal_during_an_update_sets_the_data_back(engine, tmp_path):
     assert site.count_containers() == 0
 
 
+def test_networks_outlast_the_pause_of_an_update_and_that_of_a_restart(engine, tmp_path):
+    site = Writer(engine, tmp_path)
+    engine.docker("network", "create", "looping")
+    engine.docker("run", "-d", "--restart=always", "--network=looping", BUSYBOX, "false")
+    with ThreadPoolExecutor(1) as pool:
+        failing = pool.submit(site.fail)
+        while not failing.done():
+            pruned = engine.call("POST", "/networks/prune")["NetworksDeleted"] or ()
+            assert not {"looping", "site_default"}.intersection(pruned)
+            assert engine.request("DELETE", "/networks/site_default")[0] == 403
+    assert "DOWN" not in failing.result()
+
+
 def test_the_removal_of_the_hidden_container_brings_the_old_one_back(engine, tmp_path):
     site = Writer(engine, tmp_path)
     with site.hold() as client:
