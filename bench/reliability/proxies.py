@@ -90,8 +90,7 @@ def load(site, outcome, rate):
     """Send `rate` requests a second to each proxy, every other one a POST, which none repeats.
 
     A server that keeps connections reads them no more while it exits. A POST can meet that moment
-    under any engine, so such losses are only counted. So are those of Caddy in a container while no
-    daemon runs: it looks the name up for each connection, and the name server is the daemon's.
+    under any engine, so such losses are only counted.
 
     Yields, by proxy and version, the times of the answers.
     """
@@ -99,15 +98,11 @@ def load(site, outcome, rate):
 
     def repeat(name, port, method):
         while not done.wait(2 / rate):
-            begun = time.monotonic()
             try:
                 with closing(connect(port)) as connection:
                     version = fetch(connection, method=method).decode()
                 answers[name].setdefault(version, []).append(time.time())
             except (OSError, http.client.HTTPException) as error:
-                if name == "caddy" and begun < site.daemon_since:
-                    outcome.figures["lost through caddy without a daemon"] += 1
-                    continue
                 if method == "POST" and site.server == KEEPING:
                     outcome.figures[f"POSTs lost through {name}"] += 1
                     continue

@@ -1,7 +1,6 @@
 """Rolling updates under load and under kills: small in the tests, whole in scripts/reliability."""
 
 import http.client
-import math
 import os
 import random
 import socket
@@ -45,7 +44,6 @@ class Site:
             f"    x-sampan: {{update: {{{update}}}}}, {more}}}\n"
             f"  proxy: {{{proxy}, ports: ['127.0.0.1:{port}'], depends_on: [web]}}\n"
         )
-        self.daemon_since = 0.0  # the end of the last time without one
         self.words = ("compose", "-f", self.file)
         engine.sampan("create", "--name", "mould", BUSYBOX)
 
@@ -74,11 +72,9 @@ class Site:
         """Kill the daemon during a command and start it again; return the command's status."""
         with self.spawn(*words) as client:
             time.sleep(after_s)
-            self.daemon_since = math.inf
             self.engine.stop(9)
             client.communicate()
         self.engine.start()
-        self.daemon_since = time.monotonic()
         return client.returncode
 
     def release(self, version):

@@ -22,6 +22,7 @@ from sampan.linux.cgroups import CgroupLayout, mount_missing
 from sampan.linux.privileges import read_privileges
 from sampan.network.model import DEFAULT_ADDRESS_POOLS, NameSettings, NetworkSettings
 from sampan.network.service import NodeNetworking
+from sampan.runtime.monitor.client import share_answer
 from sampan.runtime.runtimes import OciRuntime, Runtimes
 from sampan.runtime.spec.facts import HostLimits
 from sampan.runtime.spec.seccomp import SeccompPrograms
@@ -61,6 +62,7 @@ async def start_mechanisms(core: Core, stack: AsyncExitStack) -> Mechanisms:
     network = NodeNetworking(
         documents=core.storage.documents("network"),
         settings=make_network_settings(config, instance),
+        share=lambda owner, udp, answer: share_answer(core.paths.task_dirs / owner, udp, answer),
     )
     stack.push_async_callback(_close_network, network, layout, core)
     await network.start()

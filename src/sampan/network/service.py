@@ -40,7 +40,7 @@ from sampan.network.model import (
     PublishedPort,
     SandboxEndpoint,
 )
-from sampan.network.names.resolvers import Resolvers, ResolverSettings, Sockets
+from sampan.network.names.resolvers import Resolvers, ResolverSettings, ShareAnswer, Sockets
 from sampan.network.names.table import NameTable
 from sampan.network.networks import NetworkDocuments, NetworkTable
 from sampan.network.overlay.applier import Applier
@@ -78,14 +78,20 @@ def _open_boundary(netns: Path) -> "Boundary":
 
 
 class NodeNetworking:
-    def __init__(self, *, documents: NetworkDocuments, settings: NetworkSettings) -> None:
+    def __init__(
+        self,
+        *,
+        documents: NetworkDocuments,
+        settings: NetworkSettings,
+        share: ShareAnswer | None = None,
+    ) -> None:
         self._settings = settings
         self._table = NetworkTable(documents)
         self._names = NameTable()
         self._thread = Workers(1, "network")
         self._boundary = _open_boundary(settings.own_netns) if settings.own_netns else None
         open_in = self._boundary.open_socket if self._boundary else open_socket
-        self._resolvers = Resolvers(self._names, self._call, open_in)
+        self._resolvers = Resolvers(self._names, self._call, open_in, share)
         self._relays = Relays(self._open_doors, everywhere=not settings.rules)
         self._started = False
         self.warnings: tuple[str, ...] = ()  # for /info

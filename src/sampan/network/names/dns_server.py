@@ -17,6 +17,7 @@ import asyncio
 import logging
 import socket
 import struct
+import time
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from ipaddress import ip_address
@@ -33,6 +34,8 @@ TRY_S = 2.0  # per server
 IDLE_S = 10.0  # a TCP client that says or reads nothing
 MOST_CLIENTS = 64  # of TCP at once: each costs the daemon a descriptor
 MOST_RELAYS = 1024  # waiting for servers outside at once; more are refused
+SHARE_S = 5.0  # one question's answer is shared at most so often, and so many questions':
+MOST_SHARED = 64
 _BATCH = 64  # packets answered before others get their turn
 _PACKET_BYTES = 65535
 
@@ -45,7 +48,10 @@ def open_here(family: socket.AddressFamily, kind: socket.SocketKind) -> socket.s
 
 
 class SandboxResolver:
-    """A sandbox's name server. It owns the bound, non-blocking sockets `udp` and `tcp`."""
+    """A sandbox's name server. It owns the bound, non-blocking sockets `udp` and `tcp`.
+
+    `share` gets answers about containers, for somebody who repeats them while no daemon runs.
+    """
 
     def __init__(
         self,
@@ -57,7 +63,11 @@ class SandboxResolver:
         servers: Callable[[], Sequence[str]],
         open_socket: OpenSocket,
         slots: SocketSlots,
+        share: Callable[[socket.socket, bytes], None],
     ) -> None:
+        self._share = share
+        self._shared: set[dns.DnsQuestion] = set()
+        self._shared_s = 0.0
         self._slots = slots
         self._udp = udp
         self._tcp = tcp
@@ -103,11 +113,19 @@ class SandboxResolver:
                 continue
             found = dns.answer(packet, question, self._names, self._view())
             if found is not None:
-                self._send(dns.truncate(found, question), client)
+                self._send(found := dns.truncate(found, question), client)
+                self._share_at_times(question, found)
             elif len(self._tasks) < MOST_RELAYS and self._slots.take(len(self._tasks)):
                 self._track(asyncio.create_task(self._relay_udp(packet, question, client)))
             else:
                 self._send(dns.make_failure(packet, question), client)
+
+    def _share_at_times(self, question: dns.DnsQuestion, answer: bytes) -> None:
+        if time.monotonic() - self._shared_s > SHARE_S:
+            self._shared, self._shared_s = set(), time.monotonic()
+        if question not in self._shared and len(self._shared) < MOST_SHARED:
+            self._shared.add(question)
+            self._share(self._udp, answer)
 
     def _send(self, packet: bytes, client: tuple[str, int]) -> None:
         with suppress(OSError):  # a client that is gone asks again or doesn't

@@ -14,7 +14,6 @@ from typing import Any
 from msgspec import Struct
 from msgspec.structs import replace
 
-from sampan.network.bridge.sandbox import open_socket
 from sampan.network.controller import SandboxController
 from sampan.network.model import SandboxEndpoint
 from sampan.network.names.dns_server import SandboxResolver, open_here
@@ -24,6 +23,7 @@ from sampan.network.slots import SocketSlots, count_slots
 
 Call = Callable[..., Awaitable[Any]]  # runs a function on the networking thread
 OpenIn = Callable[[Path, socket.AddressFamily, socket.SocketKind], socket.socket]
+ShareAnswer = Callable[[str, socket.socket, bytes], None]  # with a container's id
 Sockets = tuple[socket.socket, socket.socket]  # UDP, TCP
 
 
@@ -36,7 +36,10 @@ class ResolverSettings(Struct, frozen=True):
 
 
 class Resolvers:
-    def __init__(self, names: NameTable, call: Call, open_in: OpenIn = open_socket) -> None:
+    def __init__(
+        self, names: NameTable, call: Call, open_in: OpenIn, share: ShareAnswer | None
+    ) -> None:
+        self._share = share or (lambda *_: None)
         self._names = names
         self._call = call
         self._open_in = open_in
@@ -91,6 +94,7 @@ class Resolvers:
             servers=(lambda: explicit) if explicit else self._upstream.get,
             open_socket=opener if explicit else open_here,
             slots=self._slots,
+            share=partial(self._share, container_id),
         )
         try:
             await resolver.start()

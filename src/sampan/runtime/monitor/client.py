@@ -20,12 +20,13 @@ import subprocess
 import sys
 import termios
 import time
-from collections.abc import Sequence
-from contextlib import suppress
+from collections.abc import Iterator, Sequence
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from typing import Any
 
 from sampan.lib.log import fields
+from sampan.linux import libc
 from sampan.linux.nulldevice import open_null
 from sampan.runtime.monitor import zygote
 from sampan.runtime.monitor.connections import SOCKET_NAME
@@ -127,18 +128,35 @@ class Zygote:
         socket.send_fds(self._channel, [os.fsencode(state_dir)], descriptors)
 
 
+@contextmanager
+def _open_address(state_dir: Path) -> Iterator[str]:
+    """Yield a short path of the monitor's socket."""
+    folder = os.open(state_dir, os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)
+    try:
+        yield f"/proc/self/fd/{folder}/{SOCKET_NAME}"
+    finally:
+        os.close(folder)
+
+
+def share_answer(state_dir: Path, udp: socket.socket, answer: bytes) -> None:
+    """Give the monitor a DNS answer to repeat on `udp` after this process's end. Never waits."""
+    with suppress(OSError), ExitStack() as stack:  # it is gone, busy, or of an older version
+        sock = stack.enter_context(socket.socket(socket.AF_UNIX))
+        sock.setblocking(False)
+        sock.connect(stack.enter_context(_open_address(state_dir)))
+        ourselves = libc.pidfd_open(os.getpid())
+        stack.callback(os.close, ourselves)
+        sock.send(b'{"op":"answer"}\n')
+        socket.send_fds(sock, [answer], [udp.fileno(), ourselves])
+
+
 async def connect(state_dir: Path) -> socket.socket:
     """Open a connection to the monitor of `state_dir`. Raises MonitorGone when there is none."""
     sock = socket.socket(socket.AF_UNIX)
     sock.setblocking(False)
     try:
-        folder = os.open(state_dir, os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)
-        try:
-            await asyncio.get_running_loop().sock_connect(
-                sock, f"/proc/self/fd/{folder}/{SOCKET_NAME}"
-            )
-        finally:
-            os.close(folder)
+        with _open_address(state_dir) as address:
+            await asyncio.get_running_loop().sock_connect(sock, address)
     except OSError as error:
         sock.close()
         raise MonitorGone(f"no monitor at {state_dir}: {error.strerror}") from error

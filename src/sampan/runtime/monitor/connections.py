@@ -7,6 +7,7 @@
     client -> {"op": "attach", ...}\\n         <- {"ok": {}}\\n, then output; stdin the other way
     client -> {"op": "exec", ...}\\n           <- {"ok": {"pid": 1}}\\n, then the same, or
                                               <- {"error": "..."}\\n
+    client -> {"op": "answer"}\\n              then a DNS answer and two descriptors (answers.py)
 
 A client of attach and exec sends nothing more until it has the answer.
 """

@@ -28,6 +28,7 @@ import os
 import time
 
 from sampan.runtime.monitor import exitfile, files, plainjson, runningfile
+from sampan.runtime.monitor.answers import AnswerCache
 from sampan.runtime.monitor.connections import SOCKET_NAME, ControlChannel, Listener, send_line
 from sampan.runtime.monitor.execs import OUTPUT_GRACE_S, Exec, read_size, read_streams
 from sampan.runtime.monitor.faults import Faults, write_trace
@@ -77,6 +78,7 @@ class ContainerMonitor:
         self._controls: list[ControlChannel] = []
         self._holder: ControlChannel | None = None  # who has paused the container, until it goes
         self._asking: list[tuple[ControlChannel, Request]] = []  # until launching is decided
+        self._answers = AnswerCache(self.loop)
         self._listener = Listener(self.loop, self._on_client)
         self._add_control(_socket.socket(fileno=control))
         self._controls[0].send({"event": "ready"})
@@ -107,7 +109,7 @@ class ContainerMonitor:
         self._quit_if_done()
 
     def _on_client(self, sock: _socket.socket, request: Request) -> None:
-        """Serve a new connection by its first request: control, attach or exec."""
+        """Serve a new connection by its first request: control, attach, exec or answer."""
         match request.get("op"):
             case "control":
                 self._add_control(sock)
@@ -119,6 +121,8 @@ class ContainerMonitor:
                 outlet.start()
             case "exec":
                 self._exec(sock, request)
+            case "answer" if self._state in {"launching", "running"}:
+                self._answers.receive(sock)
             case _:
                 sock.close()
 
@@ -304,7 +308,9 @@ class ContainerMonitor:
             return
         self._state = "exited"
         self._oom.end()
+        self._answers.close()
         self.loop.guard(self.stdio.finish)
+        self._exit["exited_ns"] = time.time_ns()  # after its last log line: it tells runs apart
         self._tell({"event": "exit", **self._exit})
         self.loop.guard(exitfile.write, ".", self._exit)  # no space, say
         if self._quick.delete(self.id):

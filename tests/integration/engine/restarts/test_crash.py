@@ -7,7 +7,10 @@ import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
+from subprocess import PIPE
 from timeit import timeit
+
+import pytest
 
 from bench.reliability.outcome import find_monitor
 from bench.speed.filling import archive_images
@@ -52,6 +55,28 @@ def test_running_containers_logs_and_ports_outlive_the_daemon(engine):
     numbers = [int(line) for line in engine.docker("logs", "cc").stdout.split()]
     assert numbers == list(range(1, len(numbers) + 1))
     assert len(numbers) > 20
+
+
+@pytest.mark.parametrize("number", [signal.SIGKILL, signal.SIGTERM])
+def test_names_that_were_looked_up_are_answered_while_no_daemon_runs(engine, number):
+    engine.docker("network", "create", network := f"names{number}")
+    for name in ("asker", "known", "unasked"):
+        engine.start_idle(name, "--network", network)
+    inside = ["nsenter", "-m", "-n", "-t", str(engine.read_state("asker")["Pid"]), "/bin/nslookup"]
+    address = engine.inspect("known")["NetworkSettings"]["Networks"][network]["IPAddress"]
+
+    def look_up(name):
+        words = [*inside, "-type=a", f"{name}."]
+        return subprocess.run(words, stdout=PIPE, text=True, check=False).stdout
+
+    for _ in range(2):  # the second daemon has a socket of its own
+        assert address in look_up("known")
+        engine.call("GET", "/version")  # so the daemon has gone on after its answer
+        engine.stop(number)
+        assert address in look_up("known")
+        assert "SERVFAIL" in look_up("unasked")
+        engine.start()
+    assert "Name:" in look_up("unasked")
 
 
 def test_a_killed_monitor_ends_its_container_with_137(engine):

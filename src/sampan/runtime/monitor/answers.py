@@ -1,0 +1,83 @@
+"""Repeat the name server's last answers to the container while no daemon runs.
+
+The name server lives in the daemon. With an answer about another container it also sends its UDP
+socket and a pidfd of itself (client.py). When that process has ended, the monitor reads the socket
+and answers as a cache would, for as long as the answer's TTL allows. The next daemon opens a socket
+of its own, which replaces this one with its first answer.
+"""
+
+from __future__ import annotations
+
+import _socket
+import os
+import time
+
+from sampan.runtime.monitor.loop import READ, Loop
+
+TTL_S = 600  # of every answer about a container
+MOST_ANSWERS = 64
+_PACKET_BYTES = 4096
+_HEADER_BYTES = 12
+_SERVFAIL = b"\x81\x82\0\1\0\0\0\0\0\0"  # a header without its id
+
+
+def _get_question(packet: bytes) -> bytes:
+    """Return the part that a query and its answer share: whether it has EDNS, name, type, class."""
+    return packet[_HEADER_BYTES - 1 : packet.find(b"\0", _HEADER_BYTES) + 5]
+
+
+class AnswerCache:
+    def __init__(self, loop: Loop) -> None:
+        self._loop = loop
+        self._answers: dict[bytes, tuple[float, bytes]] = {}  # by question; the oldest first
+        self._udp: _socket.socket | None = None
+        self._daemon = -1
+
+    def receive(self, client: _socket.socket) -> None:
+        """Take an answer and the two descriptors from the client, once it has sent them."""
+        self._loop.watch(client.fileno(), READ, lambda _: self._take(client))
+
+    def close(self) -> None:
+        """Let go of the socket, which keeps the container's network namespace alive."""
+        if self._udp:
+            self._loop.forget(self._udp.fileno())
+            self._loop.forget(self._daemon)
+            self._udp.close()
+            os.close(self._daemon)
+            self._udp = None
+
+    def _take(self, client: _socket.socket) -> None:
+        self._loop.forget(client.fileno())
+        try:
+            space = _socket.CMSG_SPACE(8)
+            answer, extras, _, _ = client.recvmsg(_PACKET_BYTES, space, _socket.MSG_CMSG_CLOEXEC)
+        finally:
+            client.close()
+        descriptors = memoryview(extras[0][2] if extras else b"").cast("i")
+        if len(descriptors) != 2:  # the daemon was killed, or we have too many files open
+            for one in descriptors:
+                os.close(one)
+            return
+        self.close()
+        udp = self._udp = _socket.socket(fileno=descriptors[0])
+        self._daemon = descriptors[1]
+        self._loop.watch(self._daemon, READ, lambda _: self._stand_in(udp))
+        self._answers.pop(question := _get_question(answer), None)
+        self._answers[question] = time.monotonic() + TTL_S, answer
+        if len(self._answers) > MOST_ANSWERS:
+            del self._answers[next(iter(self._answers))]
+
+    def _stand_in(self, udp: _socket.socket) -> None:
+        self._loop.forget(self._daemon)
+        self._loop.watch(udp.fileno(), READ, lambda _: self._answer(udp))
+
+    def _answer(self, udp: _socket.socket) -> None:
+        """Answer one query from the cache, or else with a failure, so that nobody waits."""
+        try:
+            query, client = udp.recvfrom(_PACKET_BYTES)
+            question = _get_question(query)
+            until_s, answer = self._answers.get(question, (0.0, b""))
+            rest = answer[2:] if time.monotonic() < until_s else _SERVFAIL + question[1:]
+            udp.sendto(query[:2] + rest, client)
+        except OSError:  # an ICMP error of an earlier answer
+            return
