@@ -39,7 +39,8 @@ def registry():
 class Shop:
     """`web` and `worker` follow a rule; `web` awaits `migrate`, and `proxy` restarts with it."""
 
-    def __init__(self, engine, registry, folder, tag, rule):
+    def __init__(self, engine, registry, folder, tag, rule, snapshot="false"):
+        self.snapshot = snapshot
         self.engine, self.registry, self.folder, self.rule = engine, registry, folder, rule
         self.image = self.release(tag, "one")
         self.up()
@@ -54,13 +55,13 @@ class Shop:
                 "command": "sh /main",
                 "environment": {"ROLE": role, **environment},
                 "configs": ["conf"],
-                "volumes": [f"{self.folder}:/log"],
+                "volumes": [f"{self.folder}/log:/log"],
                 "stop_signal": "KILL",
                 "network_mode": "none",
                 **more,
             }
 
-        labels = {"org.sampan.update.monitor": "500ms", "org.sampan.update.snapshot": "false"}
+        labels = {"org.sampan.update.monitor": "500ms", "org.sampan.update.snapshot": self.snapshot}
         labels |= {"org.sampan.update": self.rule} if self.rule else {}
         done = {"condition": "service_completed_successfully"}
         restarts = {"condition": "service_started", "restart": True}
@@ -69,7 +70,11 @@ class Shop:
             "web": serve("web", labels=labels, depends_on={"migrate": done}),
             "worker": serve("worker", labels=labels, depends_on=["web"]),
             "proxy": serve(
-                "proxy", image=BUSYBOX, command="sleep 600", depends_on={"web": restarts}
+                "proxy",
+                image=BUSYBOX,
+                command="sleep 600",
+                depends_on={"web": restarts},
+                volumes=[],
             ),
         }
         self.words = write_project(self.folder, services, configs={"conf": {"content": "mine"}})
@@ -80,7 +85,7 @@ class Shop:
         return done.stdout + done.stderr
 
     def read_log(self):
-        return (self.folder / "all").read_text().splitlines()
+        return (self.folder / "log/all").read_text().splitlines()
 
     def await_status(self, status, line):
         def is_there():
@@ -92,6 +97,15 @@ class Shop:
     def list_tags(self):
         names = (f"p-{service}-1" for service in ("migrate", "web", "worker"))
         return {self.engine.inspect(name)["Config"]["Image"].rpartition(":")[2] for name in names}
+
+
+def test_rollback_with_data_undoes_an_automatic_migration(engine, registry, tmp_path):
+    shop = Shop(engine, registry, tmp_path, "latest", "digest", snapshot="true")
+    shop.release("latest", "two")
+    shop.await_status("up to date", "worker two mine")
+    shop.compose("rollback", "--with-data")
+    shop.await_status("not tried again: it was rolled back", "web one mine")
+    assert [line for line in shop.read_log() if "two" in line] == []
 
 
 def test_a_project_is_updated_in_order_and_a_rollback_bans_the_release(engine, registry, tmp_path):
@@ -157,7 +171,7 @@ def test_a_migration_that_fails_leaves_the_old_version_and_a_kill_repeats_none(
     eventually(lambda: "migrate slow mine" in shop.read_log())
     engine.restart()
     assert engine.inspect("p-web-1")["Id"] == web
-    (tmp_path / "go").touch()
+    (tmp_path / "log/go").touch()
     shop.await_status("up to date", "worker slow mine")
     assert shop.read_log()[4:] == ["migrate slow mine", "web slow mine", "worker slow mine"]
 
