@@ -1,11 +1,13 @@
-"""The way back of an update when the disk is full or a folder can't be written."""
+"""The way back of an update when the disk is full, or a folder or the database is unwritable."""
 
 import re
 import subprocess
 
 import pytest
 
+from bench.reliability.updates import Site
 from integration.harness import eventually, running_engine
+from integration.killing import held_commits
 from integration.small_disk import MIB, SmallDisk, engine_on_small_disk
 from integration.updates.test_data import SCRIPT, Writer
 
@@ -42,6 +44,22 @@ def test_without_room_for_a_snapshot_the_update_warns_or_refuses(engine, tmp_pat
         assert site.read_runs() == ["1", "end", "crash", "1"]
 
 
+@pytest.mark.parametrize("setting", ["auto", "true"])
+def test_a_copy_that_fails_halfway_is_no_snapshot(engine, tmp_path, setting):
+    site = Writer(engine, tmp_path, "./data", update=f"snapshot: {setting}")
+    for number in range(2000):
+        (site.data / str(number)).touch()
+    subprocess.run(["mount", "-o", "remount,nr_inodes=1500", engine.home / "data"], check=True)
+    said = site.fail()
+    assert len(list(site.data.iterdir())) == 2001
+    assert not list(engine.home.glob("data/volumes/.binds/*/_snapshots/*"))
+    if setting == "true":
+        assert f"no snapshot of {site.data} was taken: " in said
+        assert site.read_runs() == ["1"]
+    else:
+        assert f"{site.data} may have been changed (it has no snapshot)" in said
+
+
 def test_a_rollback_that_fails_at_the_second_place_puts_the_first_back(tmp_path):
     with running_engine() as engine:
         site = Writer(engine, tmp_path, mounts="'./files:/files'", update="snapshot: true")
@@ -58,3 +76,17 @@ def test_a_rollback_that_fails_at_the_second_place_puts_the_first_back(tmp_path)
         site.compose("rollback", "--with-data")
         assert not fixed.exists()
         assert "2" not in site.read_runs()
+
+
+def test_ports_and_names_go_back_when_the_switch_cannot_be_stored(tmp_path):
+    with running_engine() as engine:
+        site = Site(engine, tmp_path, update="monitor: 4s")
+        site.begin()
+        site.release("2")
+        with site.spawn("up", "-d") as client:
+            eventually(lambda: engine.call("GET", "/info")["ContainersRunning"] == 3)
+            with held_commits(engine.home / "data/sampan.db"):
+                eventually(lambda: site.ask() == ["2", "2"])  # the kernel is changed first
+                eventually(lambda: site.ask() == ["1", "1"])
+            assert client.wait(60) == 1
+        assert (site.ask(), site.count_containers()) == (["1", "1"], 2)
