@@ -393,12 +393,13 @@ class NodeNetworking:
         servers = tuple(dns) or self._settings.names.servers
         expected = ResolverSettings(servers, visible=sees_rules, restored=True)
         self._resolvers.expect(container_id, expected)
-        await self._resolvers.ensure(self._controller, container_id, endpoints)
+        self._resolvers.postponed[container_id] = endpoints
         await self._relays.ensure(container_id, ports)
 
     async def finish_restore(self) -> None:
-        """Drop the namespaces and rules that no restored container has."""
+        """Start the name servers, and drop the namespaces and rules that no container has."""
         await self._applier.resume()
+        await self._resolvers.start_postponed(self._controller)
         await self._call(self._controller.drop_strays)
         await self._call(self._parts.firewall.release)
         if self._boundary:

@@ -145,11 +145,15 @@ def open_name_server(
 
 
 def _bind(kind: socket.SocketKind, port: int) -> socket.socket:
-    """Bind a socket at 127.0.0.11: to `port` if that is still free, else to any."""
+    """Bind a socket at 127.0.0.11: to `port` if that is still free, else to any.
+
+    A monitor may hold the last daemon's UDP socket; the one that was bound last gets the packets.
+    """
     made = socket.socket(socket.AF_INET, kind | socket.SOCK_NONBLOCK)
     try:
-        made.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, kind == socket.SOCK_STREAM)
+        made.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, bool(port))
         made.bind((EMBEDDED_DNS, port))
+        made.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, True)
     except OSError as error:
         made.close()
         if not port or error.errno != errno.EADDRINUSE:

@@ -5,6 +5,7 @@ views); the servers that a container was given (`--dns`) are asked from inside i
 host's from the host.
 """
 
+import logging
 import socket
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
@@ -14,12 +15,16 @@ from typing import Any
 from msgspec import Struct
 from msgspec.structs import replace
 
+from sampan.errors import SampanError
+from sampan.lib.log import fields
 from sampan.network.controller import SandboxController
 from sampan.network.model import SandboxEndpoint
 from sampan.network.names.dns_server import SandboxResolver, open_here
 from sampan.network.names.host_resolver import UpstreamServers
 from sampan.network.names.table import NameTable, View
 from sampan.network.slots import SocketSlots, count_slots
+
+log = logging.getLogger(__name__)
 
 Call = Callable[..., Awaitable[Any]]  # runs a function on the networking thread
 OpenIn = Callable[[Path, socket.AddressFamily, socket.SocketKind], socket.socket]
@@ -47,6 +52,7 @@ class Resolvers:
         self._upstream = UpstreamServers()
         self._expected: dict[str, ResolverSettings] = {}
         self._resolvers: dict[str, SandboxResolver] = {}
+        self.postponed: dict[str, Sequence[SandboxEndpoint]] = {}  # until all names are known again
 
     def expect(self, container_id: str, expected: ResolverSettings) -> None:
         """Store the settings for the container's resolver, which starts later."""
@@ -71,6 +77,15 @@ class Resolvers:
                 restored=expected.restored,
             )
             await self.begin(controller, container_id, sockets)
+
+    async def start_postponed(self, controller: SandboxController) -> None:
+        """Start the resolvers of restored containers; sooner they'd deny the others' names."""
+        while self.postponed:
+            container_id, endpoints = self.postponed.popitem()
+            try:
+                await self.ensure(controller, container_id, endpoints)
+            except (OSError, SampanError) as error:  # no reason to keep all others down
+                log.warning(fields("dns.not_restored", id=container_id, why=error))
 
     async def begin(
         self, controller: SandboxController, container_id: str, sockets: Sockets
@@ -112,6 +127,7 @@ class Resolvers:
         """Stop the container's resolver and drop its settings."""
         await self.stop(container_id)
         self._expected.pop(container_id, None)
+        self.postponed.pop(container_id, None)
 
     async def aclose(self) -> None:
         for container_id in list(self._resolvers):
