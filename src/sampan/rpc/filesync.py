@@ -37,6 +37,8 @@ _KINDS = {mode: kind for kind, mode in _MODES.items()}
 _KIND_BITS = 1 << 31 | 1 << 27 | 1 << 26 | 1 << 25 | 1 << 24 | 1 << 21 | 1 << 19
 _SPECIAL_BITS = ((1 << 23, 0o4000), (1 << 22, 0o2000), (1 << 20, 0o1000))
 
+_GATHERED_BYTES = 32 << 10  # a write for each small packet would cost more than the packet
+
 SENDABLE = frozenset({*_MODES, TarKind.HARD_LINK})
 
 
@@ -78,6 +80,8 @@ class FileSender:
         self._content = content
         self._piece = piece
         self._sent: list[TarEntry] = []
+        self._gathered: list[bytes] = []
+        self._gathered_bytes = 0
         self._wanted: asyncio.Queue[int | None] = asyncio.Queue()
 
     async def run(self) -> None:
@@ -90,11 +94,11 @@ class FileSender:
             for entry in self._entries:
                 self._sent.append(entry)
                 await self._send(Packet(PacketType.STAT, make_stat(entry)))
-            await self._send(Packet(PacketType.STAT))
+            await self._send(Packet(PacketType.STAT), may_wait=False)
             while (index := await self._wanted.get()) is not None:
                 await self._send_content(index)
             await reading
-            await self._send(Packet(PacketType.FIN))
+            await self._send(Packet(PacketType.FIN), may_wait=False)
         finally:
             reading.cancel()
             await asyncio.wait([reading])
@@ -121,10 +125,15 @@ class FileSender:
         pieces = self._content(self._sent[index])
         while piece := await self._piece(pieces):
             await self._send(Packet(PacketType.DATA, ID=index, data=piece))
-        await self._send(Packet(PacketType.DATA, ID=index))
+        await self._send(Packet(PacketType.DATA, ID=index), may_wait=not self._wanted.empty())
 
-    async def _send(self, packet: Packet) -> None:
-        await self._exchange.send(encode(packet))
+    async def _send(self, packet: Packet, *, may_wait: bool = True) -> None:
+        """Send a packet, or keep it for one write with those that follow."""
+        self._gathered.append(message := encode(packet))
+        self._gathered_bytes += len(message)
+        if not may_wait or self._gathered_bytes >= _GATHERED_BYTES:
+            gathered, self._gathered, self._gathered_bytes = self._gathered, [], 0
+            await self._exchange.send(*gathered)
 
 
 class FileReceiver:

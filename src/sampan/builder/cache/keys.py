@@ -114,16 +114,15 @@ def _fold_files(files: Mapping[str, str]) -> dict[str, str]:
     """Return short hashes by path; of too many files, by folder."""
     if len(files) <= KEPT_FILES:
         return {path: digest[:_HASH_DIGITS] for path, digest in files.items()}
-    found: dict[str, hashlib._Hash] = {}
-    depth = 3
-    while depth:
-        found = {}
-        for path, digest in sorted(files.items()):
-            folder = "/".join(path.split("/")[:-1][:depth]) + "/"
-            found.setdefault(folder, hashlib.sha256()).update(f"{path}\0{digest}\0".encode())
-        if len(found) <= KEPT_FILES:
+    parents = {path.rpartition("/")[0] for path in files}
+    for depth in (3, 2, 1):
+        folders = {one: "/".join(one.split("/")[:depth]) + "/" for one in parents}
+        if len(set(folders.values())) <= KEPT_FILES:
             break
-        depth -= 1
+    found = {folder: hashlib.sha256() for folder in sorted(set(folders.values()))}
+    for path in sorted(files):
+        line = f"{path}\0{files[path]}\0".encode(errors="surrogateescape")
+        found[folders[path.rpartition("/")[0]]].update(line)
     return {folder: one.hexdigest()[:_HASH_DIGITS] for folder, one in found.items()}
 
 

@@ -45,14 +45,14 @@ _BOOT_ID = Path("/proc/sys/kernel/random/boot_id")
 log = logging.getLogger(__name__)
 
 
-class CopiedFile(msgspec.Struct, frozen=True):
+class CopiedFile(msgspec.Struct, frozen=True, gc=False):
     """One announced file; `blob` is None if it has no content of its own."""
 
     entry: TarEntry
     blob: SpooledFile | None = None
 
 
-class _File(msgspec.Struct, frozen=True, array_like=True):
+class _File(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """A copied file as it is stored, with the bytes of its announcement."""
 
     said: bytes

@@ -103,7 +103,7 @@ class Readable(Protocol):
         ...
 
 
-class TarEntry(msgspec.Struct, frozen=True, kw_only=True):
+class TarEntry(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     """One member. `size_bytes` is the file's size; a sparse file's data is less."""
 
     name: str
