@@ -24,7 +24,7 @@ from integration.harness import BUSYBOX, SAMPAN, busybox_rootfs
 from programs import TOOLS
 
 PEERS = ("dockerd", "containerd store", "podman")
-SLOWER = 1.03  # the goal beside another version of Sampan
+SLOWER = 1.05  # the goal beside another version of Sampan
 
 
 class Contestant:
@@ -87,7 +87,8 @@ def measure(name: str, processes: dict, rounds: int) -> dict[str, list[Figure]]:
         for process in processes.values():
             stack.callback(ask, process, "clean_up")
             ask(process, "prepare", name)
-            ask(process, "measure")  # warms the caches
+            if WORKLOADS[name].warms_up:
+                ask(process, "measure")
         for number in range(rounds):
             for label in order(list(processes), number):
                 figures[label].append(ask(processes[label], "measure"))

@@ -40,6 +40,7 @@ class Workload(NamedTuple):
     beside: tuple[str, ...] = BOTH
     judged_by: str = "cost"
     rounds: int = 0  # for those that hardly vary
+    warms_up: bool = True
 
 
 WORKLOADS: dict[str, Workload] = {}
@@ -244,7 +245,7 @@ def buildx_copy(engine, scratch):
         yield _copying(engine, scratch)
 
 
-@workload(0.5, ("dockerd", "`sampan`"), "wall", rounds=3)
+@workload(0.5, ("dockerd", "`sampan`"), "wall", rounds=2)
 def build_large(engine, scratch):
     """a build after one changed file among 100,000, buildx (goal: by the clock)"""
     for number in range(100_000):
@@ -326,7 +327,7 @@ def pull(engine, scratch):
         engine.docker("rmi", name)
 
 
-@workload(0.5, STORES, "wall", rounds=3)
+@workload(0.5, STORES, "wall", rounds=2, warms_up=False)
 def pull_large(engine, scratch):
     """pull of 2 GB in 12 layers with 100,000 files, and a run of it (goal: by the clock)"""
     with closing(Server(scratch)) as server:

@@ -43,6 +43,7 @@ idlejitter = no
 statsd = no
 timex = no
 [plugin:cgroups]
+check for new cgroups every = 1
 search for cgroups in subpaths matching = /sampan-{tag}* / !*
 enable by default cgroups matching = /sampan-{tag}/* !*
 script to get cgroup names = {plugins}/cgroup-name.sh
@@ -116,4 +117,4 @@ def test_netdata_names_its_charts_after_containers(engine, watch, tmp_path):
     settings = tmp_path / "netdata.conf"
     settings.write_text(NETDATA.format(folder=tmp_path, plugins=plugins, tag=engine.tag))
     with watch("usr/sbin/netdata", "-D", "-c", settings) as fetch:
-        assert eventually(lambda: "cgroup_web.cpu" in fetch("19999/api/v1/charts"))
+        assert eventually(lambda: "cgroup_web.cpu" in fetch("19999/api/v1/charts") or time.sleep(0.5))
