@@ -203,6 +203,16 @@ def test_a_file_that_restic_leaves_out_makes_the_backup_incomplete(engine, tmp_p
     assert "volume rows: restic has saved 2 of its 3 files and folders" in said
 
 
+def test_a_path_that_is_not_utf8_costs_only_itself(engine, tmp_path):
+    (folder := tmp_path / os.fsdecode(b"caf\xe9")).mkdir()
+    (tmp_path / "link").symlink_to(folder)
+    engine.start_idle("odd", "-v", f"{tmp_path}/link:/odd", "-v", "plain:/plain")
+    done = engine.sampan("backup", "--to", tmp_path / "backups", check=False)
+    assert (done.returncode, "caf\\xe9" in done.stdout + done.stderr) == (1, True)
+    assert "incomplete" in engine.sampan("backup", "ls").stdout
+    engine.sampan("backup", "--exclude", tmp_path / "link")
+
+
 def test_a_lasting_fault_costs_neither_the_others_nor_the_last_good_backup(engine, tmp_path):
     def measure():
         return sum(path.stat().st_size for path in tmp_path.glob("repository/data/*/*"))

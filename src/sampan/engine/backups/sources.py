@@ -241,6 +241,9 @@ class _SourceFinder:
             if not (source.left_out or os.path.exists(source.path)):
                 source.lack = "it doesn't exist"
                 source.left_out = "" if source.is_needed else "doesn't exist"
+            if (text := os.fsencode(source.path).decode(errors="backslashreplace")) != source.path:
+                source.path, source.excluded = text, []  # our records are JSON
+                source.lack = "its path isn't UTF-8: rename the folder"
         return sorted(sources, key=lambda one: (not one.volume, one.name))
 
     def _split(self, source: DataSource) -> Iterator[DataSource]:
