@@ -135,6 +135,17 @@ def test_one_label_gives_https_and_the_clients_address(server):
     assert {server.fetch("shop.test")[1].split()[0] for _ in range(6)} == {"one"}
 
 
+def test_names_come_and_go_without_a_lost_request(server):
+    compose(server, "up", "-d")
+    server.await_page("shop.test", "one")
+    reloads = server.count_reloads()
+    with visiting(server, "shop.test"), visiting(server, "shop.test"):
+        for number in range(4):
+            run_site(server, f"more{number}", f"more{number}.localhost")
+            eventually(lambda least=reloads + number: server.count_reloads() > least)
+    assert server.shell("sysctl -n net.ipv4.tcp_migrate_req").strip() == "1"
+
+
 def test_replicas_share_the_load_and_updates_and_restarts_lose_nothing(server):
     compose(server, "up", "-d", scale=2)
     run_site(server, "chat", "chat.test:81")

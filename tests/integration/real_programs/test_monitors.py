@@ -117,4 +117,6 @@ def test_netdata_names_its_charts_after_containers(engine, watch, tmp_path):
     settings = tmp_path / "netdata.conf"
     settings.write_text(NETDATA.format(folder=tmp_path, plugins=plugins, tag=engine.tag))
     with watch("usr/sbin/netdata", "-D", "-c", settings) as fetch:
-        assert eventually(lambda: "cgroup_web.cpu" in fetch("19999/api/v1/charts") or time.sleep(0.5))
+        assert eventually(
+            lambda: "cgroup_web.cpu" in fetch("19999/api/v1/charts") or time.sleep(0.5)
+        )

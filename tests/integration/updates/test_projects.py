@@ -39,7 +39,7 @@ def registry():
 class Shop:
     """`web` and `worker` follow a rule; `web` awaits `migrate`, and `proxy` restarts with it."""
 
-    def __init__(self, engine, registry, folder, tag, rule, snapshot="false"):
+    def __init__(self, engine, registry, folder, tag, rule, *, snapshot="false"):
         self.snapshot = snapshot
         self.engine, self.registry, self.folder, self.rule = engine, registry, folder, rule
         self.image = self.release(tag, "one")

@@ -37,6 +37,8 @@ _AS_NOBODY = (
 _PASSED_ON = ("PATH", "HTTPS_PROXY", "https_proxy", "NO_PROXY", "no_proxy", "SSL_CERT_FILE")
 _COMMAND_S, _END_S = 60, 3
 _KEEPS_STREAMS_SINCE = (2, 7)
+# A reload closes listeners; without this the kernel resets the connections that wait at them.
+_MOVES_WAITING = Path("/proc/sys/net/ipv4/tcp_migrate_req")
 _PACKAGED_FILE = Path("/etc/caddy/Caddyfile")
 _WELCOME_PAGE = ":80 { root * /usr/share/caddy file_server }"
 
@@ -99,6 +101,8 @@ class Caddy:
 
     def reload(self, text: str) -> None:
         """Change the running configuration, and try all certificates again. Raises CaddyRefused."""
+        with suppress(OSError):  # before Linux 5.14
+            _MOVES_WAITING.write_text("1")
         self._run("reload", *self._write("Caddyfile", text), "--address", ADMIN, "--force")
         log.info(fields("caddy.reloaded"))
 
