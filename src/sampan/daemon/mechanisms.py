@@ -22,7 +22,7 @@ from sampan.linux.cgroups import CgroupLayout, mount_missing
 from sampan.linux.privileges import read_privileges
 from sampan.network.model import DEFAULT_ADDRESS_POOLS, NameSettings, NetworkSettings
 from sampan.network.service import NodeNetworking
-from sampan.runtime.monitor.client import share_answer
+from sampan.runtime.monitor_client import share_answer
 from sampan.runtime.runtimes import OciRuntime, Runtimes
 from sampan.runtime.spec.facts import HostLimits
 from sampan.runtime.spec.seccomp import SeccompPrograms

@@ -30,8 +30,8 @@ from sampan.runtime.cgroup_warmup import GroupWarmth
 from sampan.runtime.exec_task import ExecTask, ensure_crun_root, make_request
 from sampan.runtime.launch_errors import make_launch_error
 from sampan.runtime.monitor import exitfile
-from sampan.runtime.monitor.client import connect, end_monitor, request_line
-from sampan.runtime.monitor.control import (
+from sampan.runtime.monitor_client import connect, end_monitor, request_line
+from sampan.runtime.monitor_control import (
     ControlConnection,
     MonitorGone,
     MonitorRefused,

@@ -28,8 +28,8 @@ from sampan.linux.pidfd import read_start_tick
 from sampan.runtime.cgroup_warmup import GroupWarmth
 from sampan.runtime.log_sender import LogSenderProcess
 from sampan.runtime.monitor import files, runningfile
-from sampan.runtime.monitor.client import Zygote, connect, end_monitor
-from sampan.runtime.monitor.control import MonitorGone
+from sampan.runtime.monitor_client import Zygote, connect, end_monitor
+from sampan.runtime.monitor_control import MonitorGone
 from sampan.runtime.runtimes import RuntimeProgram
 from sampan.runtime.sealed_programs import SealedPrograms
 from sampan.runtime.spec.seccomp import SeccompPrograms

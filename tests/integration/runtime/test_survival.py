@@ -72,7 +72,7 @@ async def test_a_killed_zygote_harms_nobody_and_is_replaced(bench):
 
 
 async def test_a_stopped_zygote_is_replaced(bench, monkeypatch):
-    monkeypatch.setattr("sampan.runtime.monitor.client.STUCK_S", 0)
+    monkeypatch.setattr("sampan.runtime.monitor_client.STUCK_S", 0)
     old = bench.service.zygote_pid
     os.kill(old, signal.SIGSTOP)
     waiting = await bench.service.begin(bench.spec("true"))

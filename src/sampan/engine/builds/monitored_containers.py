@@ -22,7 +22,7 @@ from sampan.lib.concurrency.workers import Workers
 from sampan.lib.ids import random_id
 from sampan.lib.structs import Collaborator
 from sampan.runtime.exec_task import LARGEST_EXTENT, ExecTask
-from sampan.runtime.monitor.control import MonitorGone
+from sampan.runtime.monitor_control import MonitorGone
 from sampan.runtime.runtimes import OciRuntime
 from sampan.runtime.streams import TaskStream
 from sampan.runtime.task import ContainerTask

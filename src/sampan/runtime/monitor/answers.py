@@ -1,7 +1,7 @@
 """Repeat the name server's last answers to the container while no daemon runs.
 
 The name server lives in the daemon. With an answer about another container it also sends its UDP
-socket and a pidfd of itself (client.py). When that process has ended, the monitor reads the socket
+socket and a pidfd of itself (`share_answer`). Once that has ended, the monitor reads the socket
 and answers as a cache would, for as long as the answer's TTL allows. The next daemon opens a socket
 of its own, which replaces this one with its first answer.
 """

@@ -24,7 +24,7 @@ from sampan.lib.concurrency.workers import shield
 from sampan.lib.ids import ContainerId, ExecId, random_id
 from sampan.lib.spans import span
 from sampan.runtime.exec_task import ExecTask
-from sampan.runtime.monitor.control import MonitorGone
+from sampan.runtime.monitor_control import MonitorGone
 from sampan.runtime.spec.facts import HostLimits
 from sampan.runtime.task_spec import ExecSpec, LaunchFailed
 from sampan.wire.execs import ExecCreate, ExecInspect, ExecProcess, ExecStart

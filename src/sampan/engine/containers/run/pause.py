@@ -15,7 +15,7 @@ from sampan.engine.containers.verb import ContainerVerb
 from sampan.errors import Conflict
 from sampan.lib.ids import ContainerId
 from sampan.linux.privileges import Privileged, read_privileges
-from sampan.runtime.monitor.control import MonitorGone
+from sampan.runtime.monitor_control import MonitorGone
 
 
 class Pauser(ContainerVerb):

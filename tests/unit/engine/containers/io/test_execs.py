@@ -12,7 +12,7 @@ from sampan.engine.containers.io.exec_process import find_user, make_environment
 from sampan.engine.containers.io.execs import Execs, ProbeTimedOut
 from sampan.engine.containers.record import RunState
 from sampan.errors import Conflict, Internal, NotFound
-from sampan.runtime.monitor.control import MonitorGone
+from sampan.runtime.monitor_control import MonitorGone
 from sampan.runtime.task_spec import LaunchFailed
 from sampan.wire.execs import ExecCreate, ExecStart
 from sampan.wire.stdcopy import Stream, frame

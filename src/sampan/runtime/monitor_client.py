@@ -2,7 +2,7 @@
 
 `Zygote` keeps the small process that forks monitors and starts a new one when it has died.
 `connect` opens connections to a monitor whatever the length of the state folder's path; what is
-said on them is in control.py and, for raw streams, `request_line`.
+said on them is in monitor_control.py and, for raw streams, `request_line`.
 
 `end_monitor` kills a monitor that hangs, perhaps with its OCI runtime on a dead disk. Left alone,
 it might wake up and start or remove a container that has another monitor by then.
@@ -30,7 +30,7 @@ from sampan.linux import libc
 from sampan.linux.nulldevice import open_null
 from sampan.runtime.monitor import zygote
 from sampan.runtime.monitor.connections import SOCKET_NAME
-from sampan.runtime.monitor.control import RUNTIME_S, MonitorGone, MonitorSilent
+from sampan.runtime.monitor_control import RUNTIME_S, MonitorGone, MonitorSilent
 
 STUCK_S = 10.0  # a zygote that leaves a request unread for so long is replaced
 
