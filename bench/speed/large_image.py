@@ -53,8 +53,8 @@ def _hash(data: bytes) -> str:
     return f"sha256:{hashlib.sha256(data).hexdigest()}"
 
 
-def push_large_image(host: str) -> str:
-    """Make the image, send it to the registry at `host`, and return its name."""
+def push_large_image(host: str) -> None:
+    """Make the image, and send it to the registry at `host` as `large`."""
     base, pool = f"http://{host}/v2/large", _read_programs()
 
     def upload(data: bytes, media_type: str) -> dict[str, object]:
@@ -72,4 +72,3 @@ def push_large_image(host: str) -> str:
     manifest = {"schemaVersion": 2, "mediaType": mediatypes.OCI_MANIFEST, "layers": layers}
     manifest["config"] = upload(json.dumps(config).encode(), mediatypes.OCI_CONFIG)
     _send("PUT", f"{base}/manifests/latest", json.dumps(manifest).encode(), mediatypes.OCI_MANIFEST)
-    return f"{host}/large"

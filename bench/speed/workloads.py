@@ -14,7 +14,7 @@ import tempfile
 import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import AbstractContextManager, closing, contextmanager
+from contextlib import AbstractContextManager, ExitStack, closing, contextmanager
 from pathlib import Path
 from typing import NamedTuple
 
@@ -330,8 +330,14 @@ def pull(engine, scratch):
 @workload(0.5, STORES, "wall", rounds=2, warms_up=False)
 def pull_large(engine, scratch):
     """pull of 2 GB in 12 layers with 100,000 files, and a run of it (goal: by the clock)"""
-    with closing(Server(scratch)) as server:
-        name = push_large_image(server.host)
+    shared = scratch.with_name(f"sampan-bench-large-{os.getppid()}")  # by all engines' registries
+    if is_first := not shared.exists():
+        shared.symlink_to(scratch)
+    with closing(Server(shared)) as server, ExitStack() as stack:
+        if is_first:
+            stack.callback(shared.unlink)
+            push_large_image(server.host)
+        name = f"{server.host}/large"
 
         def pull_and_run() -> None:
             engine.docker("pull", "-q", *engine.plain_http, name)
@@ -412,7 +418,7 @@ def idle_memory(engine, scratch):
     yield lambda: Figure(engine.memory_mib())
 
 
-@workload(1.5, ("dockerd",), rounds=3)
+@workload(1.5, ("dockerd",), rounds=2)
 def idle_manager(engine, scratch):
     """10 s of a swarm's only manager without services"""
     engine.docker("swarm", "init", "--advertise-addr=127.0.0.1")
