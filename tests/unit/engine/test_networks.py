@@ -1,3 +1,5 @@
+from types import SimpleNamespace
+
 import pytest
 
 from sampan.engine.events import EventLog
@@ -46,7 +48,7 @@ class Service:
 
 
 def networks(service):
-    return LocalNetworks(service=service, containers=None, events=EventLog())
+    return LocalNetworks(service=service, containers=SimpleNamespace(list=list), events=EventLog())
 
 
 async def test_prune_leaves_only_networks_in_which_a_container_runs():
