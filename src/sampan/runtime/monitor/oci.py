@@ -70,10 +70,11 @@ class ConsoleSocket:
             pass
 
 
-def _put_first(pid: int) -> None:
-    """Give the process real-time scheduling priority, if that is allowed."""
+def _set_priority(pid: int, *, is_first: bool) -> None:
+    """Give the process real-time scheduling priority, if that is allowed, or take it away."""
+    policy = (os.SCHED_FIFO if is_first else os.SCHED_OTHER) | os.SCHED_RESET_ON_FORK
     try:
-        os.sched_setscheduler(pid, os.SCHED_FIFO | os.SCHED_RESET_ON_FORK, os.sched_param(1))
+        os.sched_setscheduler(pid, policy, os.sched_param(int(is_first)))
     except OSError:
         return  # not allowed in this cgroup, say: it's nearly always quick enough
 
@@ -102,6 +103,8 @@ class Runtime:
         size of an exec's terminal while the program comes up, and the program mustn't be quicker.
         """
         actions = [(os.POSIX_SPAWN_DUP2, fd, number) for number, fd in enumerate(fds)]
+        if first:  # ourselves too: on a busy machine the call may be over before we go on
+            _set_priority(0, is_first=True)
         try:
             pid = os.posix_spawn(
                 self._file,
@@ -111,6 +114,8 @@ class Runtime:
                 setsigdef=_DEFAULT_SIGNALS,
                 setsigmask=[],
             )
+            if first:
+                _set_priority(pid, is_first=True)
         except OSError as error:
             if self._file != self._argv[0]:  # memory can't be executed here
                 self._file = self._argv[0]
@@ -119,8 +124,9 @@ class Runtime:
             os.write(fds[2], f"fork/exec {self._argv[0]}: {error.strerror}".encode())
             done(125)
             return
-        if first:
-            _put_first(pid)
+        finally:
+            if first:
+                _set_priority(0, is_first=False)
         self._children.expect(pid, done)
 
     def capture(self, arguments: list[str], done: Callable[[int, str], None]) -> None:
