@@ -197,16 +197,18 @@ def test_a_kill_leaves_nothing_paused(shop, victim):
 
 
 def test_the_restore_test_stays_apart_and_is_cleaned_up_after_a_kill(shop):
-    before, docker = shop.list_objects(), shop.engine.docker
+    before, answers = shop.list_objects(), []
     client = shop.start("backup", "test")
-    copy = "sampan-restore-test-shop-app-1"
-    trials = ("ps", "-aq", "--filter", f"name={copy}")
+
+    def is_there():  # by the API: the copy may be gone before a client has started
+        answers[:] = shop.engine.request("GET", "/containers/sampan-restore-test-shop-app-1/json")
+        return answers[0] == 200
+
     wait_until((shop.engine.home / "data/volumes/sampan-restore-test-shop_two").exists, "no copy")
-    wait_until(lambda: docker(*trials).stdout, "no copy", 200)
-    shown = docker("inspect", copy, check=False).stdout
+    wait_until(is_there, "no copy", 200)
     shop.engine.restart()
     client.join()
-    [found] = json.loads(shown)
+    found = json.loads(answers[1])
     assert not found["HostConfig"]["PortBindings"]
     assert list(found["NetworkSettings"]["Networks"]) == ["sampan-restore-test"]
     assert all(re.search("restore-test|backup/work", one["Source"]) for one in found["Mounts"])

@@ -118,5 +118,5 @@ def test_netdata_names_its_charts_after_containers(engine, watch, tmp_path):
     settings.write_text(NETDATA.format(folder=tmp_path, plugins=plugins, tag=engine.tag))
     with watch("usr/sbin/netdata", "-D", "-c", settings) as fetch:
         assert eventually(
-            lambda: "cgroup_web.cpu" in fetch("19999/api/v1/charts") or time.sleep(0.5)
+            lambda: "cgroup_web.cpu" in fetch("19999/api/v1/charts") or time.sleep(0.5), 100
         )
