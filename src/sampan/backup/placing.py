@@ -21,7 +21,8 @@ from sampan.linux import libc
 from sampan.linux.beneath import open_beneath
 from sampan.linux.mountinfo import find_mount
 from sampan.linux.mounts import list_mounts_below
-from sampan.volumes.folders import remove_folder, sync_folder
+from sampan.linux.sync import sync_folder
+from sampan.volumes.folders import remove_folder
 from sampan.volumes.snapshots import name_replaced
 
 _RESERVE_BYTES = 1 << 30  # of a disk, or a twentieth if that is less, stay free for the others

@@ -140,7 +140,7 @@ class Workspace(Collaborator):
         _remove_stubs(upper, self._stubs)
         if not any(upper.iterdir()):
             return None
-        fill = partial(later.fill, upper) if later else None
+        fill = partial(later.fill, upper, snapshots.early_sync.note_written) if later else None
         with content.writer() as writer:
             epoch_ns = self.owner.epoch_ns
             usage = Usage(*write_layer(upper, writer, latest_ns=epoch_ns, is_still=True, fill=fill))

@@ -24,11 +24,12 @@ from sampan.lib.concurrency.thread_streams import stream_from_thread, stream_to_
 from sampan.lib.concurrency.workers import finish
 from sampan.lib.go import gotime
 from sampan.lib.units import human_size
+from sampan.linux.sync import sync_folder
 from sampan.store.disk import measure_allocated, measure_files
 from sampan.store.metadata import Documents
 from sampan.store.trees.members import NoSpace
 from sampan.store.trees.tree_copy import TreeCopy
-from sampan.volumes.folders import can_clone, remove_folder, sync_folder
+from sampan.volumes.folders import can_clone, remove_folder
 from sampan.volumes.model import LocalVolume, check_name
 from sampan.volumes.snapshots import DATA, VolumeSnapshots, read_archive, write_archive
 from sampan.wire.progress import Progress

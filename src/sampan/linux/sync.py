@@ -1,7 +1,9 @@
-"""Getting bytes to the disk: the calls that the os module lacks."""
+"""Getting bytes to the disk: the calls that the os module lacks, and syncs beside a writer."""
 
 import ctypes
 import os
+from concurrent.futures import Future, ThreadPoolExecutor
+from pathlib import Path
 
 _SYNC_FILE_RANGE_WRITE = 2  # <linux/fs.h>
 _SYNC_FILE_RANGE_ALL = 7  # what is being written, the rest, and the end of it
@@ -15,6 +17,44 @@ def syncfs(descriptor: int) -> None:
     if _libc.syncfs(ctypes.c_int(descriptor)) < 0:
         number = ctypes.get_errno()
         raise OSError(number, f"syncfs: {os.strerror(number)}")
+
+
+def sync_folder(path: Path) -> None:
+    """Write out the whole file system that the directory is on."""
+    held = os.open(path, os.O_RDONLY | os.O_DIRECTORY)
+    try:
+        syncfs(held)
+    finally:
+        os.close(held)
+
+
+class EarlySync:
+    """Syncs a folder's file system while it is written to, so that the last sync has little left.
+
+    Starting the writes isn't enough: most of a sync's time may be the flush of the disk's cache.
+    """
+
+    def __init__(self, folder: Path, every_bytes: int) -> None:
+        self._folder = folder
+        self._every_bytes = every_bytes
+        self._unsynced_bytes = 0
+        self._early: Future[None] | None = None  # until `wait` has seen its outcome
+
+    def note_written(self, size_bytes: int) -> None:
+        """Count written bytes; after `every_bytes`, sync in a thread unless one is at it."""
+        self._unsynced_bytes += size_bytes
+        if self._unsynced_bytes >= self._every_bytes:
+            early = self._early
+            if early is None or (early.done() and not early.exception()):
+                self._unsynced_bytes, thread = 0, ThreadPoolExecutor(1, "sync")
+                self._early = thread.submit(sync_folder, self._folder)
+                thread.shutdown(wait=False)
+
+    def wait(self) -> None:
+        """Wait for the thread, and raise its failure: the kernel reports each only once."""
+        early, self._early, self._unsynced_bytes = self._early, None, 0
+        if early is not None:
+            early.result()
 
 
 def start_writeback(descriptor: int, offset: int, length: int) -> None:

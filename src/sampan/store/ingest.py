@@ -277,7 +277,7 @@ class LayerIngest:
             writer.take_kept(lambda: self._to_blob.aborted or self._suspended)
             while chunk := self._to_blob.read(CHUNK):
                 writer.write(chunk)
-                self._snapshotter.note_written(len(chunk))
+                self._snapshotter.early_sync.note_written(len(chunk))
             if self._suspended:
                 writer.keep()
                 return
@@ -299,7 +299,7 @@ class LayerIngest:
         def work() -> None:
             while piece := plain.read(CHUNK):
                 self._decompressed.write(piece)
-                self._snapshotter.note_written(len(piece))
+                self._snapshotter.early_sync.note_written(len(piece))
             self._decompressed.end()
 
         thread = threading.Thread(

@@ -23,7 +23,6 @@ import secrets
 import sqlite3
 import stat
 from collections.abc import Iterable, Mapping, Sequence
-from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import suppress
 from pathlib import Path
 
@@ -35,7 +34,7 @@ from sampan.lib.log import fields
 from sampan.linux.idmap import IdMap
 from sampan.linux.mounts import KernelMount, describe_overlay
 from sampan.linux.privileges import read_privileges
-from sampan.linux.sync import syncfs
+from sampan.linux.sync import EarlySync, sync_folder
 from sampan.oci.digest import ChainId
 from sampan.store.metadata import Database
 from sampan.store.overlay_trial import UnfitFolder, end_trial, try_overlay
@@ -105,8 +104,7 @@ class Snapshotter(SnapshotRows):
         self._stages: set[str] = set()
         self._unfit: UnfitFolder | None = None
         self._view: ShiftedView | None = None
-        self._unsynced_bytes = 0
-        self._early: Future[None] | None = None  # until a commit has seen its outcome
+        self.early_sync = EarlySync(root, _SYNC_EVERY_BYTES)  # for what a commit will wait for
 
     def show(self, view: ShiftedView | None) -> None:
         """Use `view` for shifted mounts from now on. Raises UnfitFolder if overlay can't use it."""
@@ -163,16 +161,6 @@ class Snapshotter(SnapshotRows):
         path.mkdir(parents=True)
         path.chmod(0o755)
         return LayerStage(SnapshotKey(name), path)
-
-    def note_written(self, size_bytes: int) -> None:
-        """Count bytes that a commit will wait for; after many, sync in the background meanwhile."""
-        self._unsynced_bytes += size_bytes
-        if self._unsynced_bytes >= _SYNC_EVERY_BYTES:
-            early = self._early
-            if early is None or (early.done() and not early.exception()):
-                self._unsynced_bytes, thread = 0, ThreadPoolExecutor(1, "sync")
-                self._early = thread.submit(self._sync_now)
-                thread.shutdown(wait=False)
 
     def drop_stage(self, stage: LayerStage) -> None:
         if stage.key in self._stages:
@@ -321,17 +309,8 @@ class Snapshotter(SnapshotRows):
 
     def _sync(self) -> None:
         """Flush the file system that holds the snapshots to disk."""
-        early, self._early, self._unsynced_bytes = self._early, None, 0
-        if early is not None:
-            early.result()  # the kernel reports a failed write only once
-        self._sync_now()
-
-    def _sync_now(self) -> None:
-        descriptor = os.open(self._root, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
-        try:
-            syncfs(descriptor)
-        finally:
-            os.close(descriptor)
+        self.early_sync.wait()
+        sync_folder(self._root)
 
 
 def _copy_root_attributes(source: Path, target: Path) -> None:

@@ -1,4 +1,4 @@
-"""Delete, sync and compare the directories of volumes and of their copies. All functions block."""
+"""Delete and compare the directories of volumes and of their copies. All functions block."""
 
 import fcntl
 import os
@@ -7,7 +7,6 @@ from collections.abc import Callable, Hashable, Iterator
 from contextlib import suppress
 from pathlib import Path
 
-from sampan.linux.sync import syncfs
 from sampan.store.removal import remove_tree
 
 _FICLONE = 0x40049409  # <linux/fs.h>
@@ -20,15 +19,6 @@ def remove_folder(path: Path) -> None:
             path.unlink()
         else:
             remove_tree(path)
-
-
-def sync_folder(path: Path) -> None:
-    """Write out the whole file system that the directory is on."""
-    held = os.open(path, os.O_RDONLY | os.O_DIRECTORY)
-    try:
-        syncfs(held)
-    finally:
-        os.close(held)
 
 
 def can_clone(folder: str | Path, target: Path) -> bool:

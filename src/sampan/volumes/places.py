@@ -20,9 +20,10 @@ from msgspec import Struct
 from sampan.errors import NotFound
 from sampan.lib.go import gotime
 from sampan.lib.units import NANOS, human_size
+from sampan.linux.sync import sync_folder
 from sampan.store.trees.tree_copy import Progress, TreeCopy
 from sampan.volumes.drivers import is_host_bind
-from sampan.volumes.folders import can_clone, remove_folder, sign_tree, sync_folder
+from sampan.volumes.folders import can_clone, remove_folder, sign_tree
 from sampan.volumes.model import LocalVolume
 from sampan.volumes.snapshots import DATA, VolumeSnapshots
 from sampan.volumes.store import VolumeStore

@@ -7,7 +7,7 @@ import subprocess
 import pytest
 
 from integration.harness import BUSYBOX
-from sampan.volumes.folders import sync_folder
+from sampan.linux.sync import sync_folder
 
 USAGE = "/v1.51/system/df"
 MEGABYTE = 1 << 20

@@ -167,11 +167,11 @@ def test_a_commit_learns_of_a_failure_of_the_sync_in_the_background(snapshotter,
         monkeypatch.undo()
         raise OSError(errno.EIO, "lost")
 
-    monkeypatch.setattr("sampan.store.snapshots.syncfs", fail_once)
+    monkeypatch.setattr("sampan.linux.sync.syncfs", fail_once)
     stage, name = snapshotter.stage(), sha256_of(b"layer")
     for _ in range(3):
-        snapshotter.note_written(1 << 30)
-        snapshotter._early.exception()  # waits
+        snapshotter.early_sync.note_written(1 << 30)
+        snapshotter.early_sync._early.exception()  # waits
     with pytest.raises(OSError, match="lost"):
         snapshotter.commit_stage(stage, name, None)
     assert not snapshotter.exists(name)

@@ -29,6 +29,7 @@ from sampan.store.trees.extractor import BadEntry, Extractor
 
 _NO_DATA = TarReader(io.BytesIO())
 _WHITEOUT = (0, 0)
+_ENTRY_BYTES = 16 << 10  # a new file takes the disk about as long as this much data
 _ROOT_FLAGS = os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC
 
 Change = Callable[
@@ -61,11 +62,14 @@ class NewFolders:
         """Leave a folder for later; `path` is relative to the root, and has no links."""
         self._waiting[path] = folder
 
-    def fill(self, root: Path, path: str, archive: TreeWriter) -> bool:
+    def fill(
+        self, root: Path, on_written: Callable[[int], None], path: str, archive: TreeWriter
+    ) -> bool:
         """Write a waiting folder's files to the disk and to the archive; return False for other
         paths.
 
-        The folder's own times stay. Raises CopyFailed, NoSpace.
+        `on_written` learns each entry's cost for the disk, in bytes. The folder's own times stay.
+        Raises CopyFailed, NoSpace.
         """
         folder = self._waiting.pop(path, None)
         if folder is None:
@@ -75,7 +79,7 @@ class NewFolders:
         try:
             with Extractor(root, layer=False) as extractor:
                 filling = _Filling(self.firsts, self._archived, extractor, archive, root_fd)
-                filling.add_all(folder, path)
+                filling.add_all(folder, path, on_written)
                 extractor.finish()
         except BadEntry as error:
             raise CopyFailed(error.message) from error
@@ -92,7 +96,7 @@ class _Filling(Struct, frozen=True):
     archive: TreeWriter
     root_fd: int
 
-    def add_all(self, folder: NewFolder, path: str) -> None:
+    def add_all(self, folder: NewFolder, path: str, on_written: Callable[[int], None]) -> None:
         """Write the folder's source files below `path`, both to disk and to the archive."""
         tree, cut = folder.tree, len(folder.source) + 1 if folder.source else 0
         for entry in walk(tree, folder.source):
@@ -104,6 +108,7 @@ class _Filling(Struct, frozen=True):
                 self.archive.add_known(placed)
             else:
                 self._add_other(placed)
+            on_written(entry.size_bytes + _ENTRY_BYTES)
 
     def _add_file(self, tree: FileTree, entry: TarEntry, placed: TarEntry) -> None:
         """Write a regular file to disk and archive, as a hard link if its inode was seen."""

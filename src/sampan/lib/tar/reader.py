@@ -48,7 +48,6 @@ __all__ = [
 
 BLOCK = 512
 CHUNK = 256 << 10
-_WRITE_BACK_BYTES = 8 << 20
 MAX_SPECIAL = 1 << 20  # one long name or one set of PAX records, as in Go
 MAX_SIZE = 1 << 62
 
@@ -122,9 +121,7 @@ class TarEntry(msgspec.Struct, frozen=True, kw_only=True, gc=False):
 class TarReader:
     """Iterates over entries; `read` and `copy_to` give the data of the present one."""
 
-    def __init__(self, source: Readable, *, write_back: bool = False) -> None:
-        """`write_back` starts the disk's work on large files early, for a sync that follows."""
-        self._write_back = write_back
+    def __init__(self, source: Readable) -> None:
         self._source = source
         self._buffer = memoryview(b"")
         self._at = 0
@@ -160,13 +157,8 @@ class TarReader:
         if entry is not None and entry.sparse is not None:
             self._copy_sparse(descriptor, entry)
             return
-        size, offset = self._left, 0
         while self._left:
             write_all(descriptor, self.read())
-            if self._write_back and size - self._left - offset >= _WRITE_BACK_BYTES:
-                # unlike sync_file_range, this gets through an overlay
-                os.posix_fadvise(descriptor, offset, _WRITE_BACK_BYTES, os.POSIX_FADV_DONTNEED)
-                offset += _WRITE_BACK_BYTES
 
     def drain(self) -> None:
         """Read the source to its end: a digest covers what follows the end of the archive."""

@@ -8,7 +8,7 @@ stage and drop it.
 
 import hashlib
 from collections.abc import Callable
-from contextlib import AbstractContextManager, nullcontext
+from contextlib import AbstractContextManager, closing, nullcontext
 from pathlib import Path
 
 from msgspec import Struct
@@ -18,11 +18,13 @@ from sampan.linux.beneath import resolve_beneath
 from sampan.linux.file_owner import act_as
 from sampan.linux.idmap import IdMap
 from sampan.linux.privileges import read_privileges
+from sampan.linux.sync import EarlySync
 from sampan.oci.digest import PREFIX, Digest
 from sampan.store.trees.decompress import Compression, open_decompressed
 from sampan.store.trees.entry_owners import to_machine, unmapped_to_root
 from sampan.store.trees.extractor import Extractor
 
+_SYNC_EVERY_BYTES = 16 << 20
 Ahead = Callable[[Readable], AbstractContextManager[Readable]]
 
 
@@ -48,6 +50,22 @@ class _Hashing:
     @property
     def digest(self) -> Digest:
         return Digest(PREFIX + self._hash.hexdigest())
+
+
+class _Syncing:
+    """Has what is read, and so written to `root`, sent to the disk meanwhile."""
+
+    def __init__(self, source: Readable, root: Path) -> None:
+        self._source = source
+        self._early = EarlySync(root, _SYNC_EVERY_BYTES)
+
+    def read(self, size: int, /) -> Bytes:
+        data = self._source.read(size)
+        self._early.note_written(len(data))
+        return data
+
+    def close(self) -> None:
+        self._early.wait()  # its descriptor keeps the tree from being unmounted
 
 
 def extract(
@@ -90,14 +108,14 @@ def plain_extract(
     Links in the tree are followed as if chrooted to it. `owner` overrides the members' owners.
     With `keep_directories` a directory is never replaced by a file nor the other way round. `ids`
     are those of the user namespace that has the tree; archive and `owner` say its own numbers.
-    `write_back` is for a tree that is synced next: see TarReader.
+    `write_back` is for a tree that is synced next: the disk begins its work early.
     """
     own = read_privileges().ids
     change = to_machine(ids) if ids else own and unmapped_to_root(own)
     parts = resolve_beneath(root, into).relative_to(root).parts
     _, plain = open_decompressed(source)
-    reader = TarReader(plain, write_back=write_back)
     with (
+        closing(_Syncing(plain, root)) if write_back else nullcontext(plain) as files,
         act_as(ids.root if ids else None),
         Extractor(
             root,
@@ -108,6 +126,7 @@ def plain_extract(
             refuse_climbing=refuse_climbing,
         ) as extractor,
     ):
+        reader = TarReader(files)
         for entry in reader:
             extractor.add(change(entry) if change else entry, reader)
         reader.drain()

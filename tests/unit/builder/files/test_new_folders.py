@@ -69,7 +69,7 @@ def copied(root, tree, source, wanted, later):
     selected = select(tree, source, keyword="COPY", from_context=True)
     place(root, selected, wanted, later)
     out = io.BytesIO()
-    fill = partial(later.fill, root) if later else None
+    fill = partial(later.fill, root, [].append) if later else None
     write_layer(root, out, latest_ns=EPOCH_NS, is_still=True, fill=fill)
     return _seen(root), out.getvalue()
 
@@ -115,7 +115,7 @@ def test_a_new_folder_waits_for_its_files(tmp_path):
         selected = select(tree, ".", keyword="COPY", from_context=True)
         place(root, selected, placement("/src/"), later)
         assert not list((root / "src").iterdir())
-        write_layer(root, io.BytesIO(), fill=partial(later.fill, root))
+        write_layer(root, io.BytesIO(), fill=partial(later.fill, root, [].append))
     assert (root / "src" / "there" / "new" / "file").read_text() == "new"
 
 
@@ -128,5 +128,18 @@ def test_no_source_makes_a_whiteout(tmp_path):
         selected = select(tree, ".", keyword="COPY", from_context=True)
         place(root, selected, placement("/src/"), later)
         with pytest.raises(CopyFailed, match="operation not permitted"):
-            write_layer(root, io.BytesIO(), fill=partial(later.fill, root))
+            write_layer(root, io.BytesIO(), fill=partial(later.fill, root, [].append))
     assert not (root / "src" / "dir" / "passwd").exists()
+
+
+def test_each_file_of_a_new_folder_is_counted_for_the_early_sync(tmp_path):
+    (tmp_path / "source").mkdir()
+    for name, size in ("empty", 0), ("large", 1 << 20):
+        (tmp_path / "source" / name).write_bytes(bytes(size))
+    later, root, counted = NewFolders(), tmp_path / "root", []
+    root.mkdir()
+    selected = select(DirectoryTree(tmp_path / "source"), "", keyword="COPY", from_context=True)
+    place(root, selected, placement("/new/"), later)
+    write_layer(root, io.BytesIO(), fill=partial(later.fill, root, counted.append))
+    assert counted[0] > 0
+    assert counted[1:] == [counted[0] + (1 << 20)]

@@ -242,15 +242,3 @@ def test_sparse_maps_without_an_end_are_refused_at_once(data):
 @pytest.mark.parametrize("block", [bytes(512), b"\xff" * 512, bytes(range(256)) * 2])
 def test_a_headers_sum_is_exact(block):
     assert sum_bytes(block) == sum(block)
-
-
-def test_a_large_file_is_handed_to_the_disk_while_it_is_written(tmp_path, monkeypatch):
-    data, archive, handed = os.urandom(1 << 20) * 17, io.BytesIO(), []
-    TarWriter(archive).add_bytes(TarEntry(name="f", size_bytes=len(data)), data)
-    monkeypatch.setattr(os, "posix_fadvise", lambda _, at, size, __: handed.append((at, size)))
-    reader = TarReader(io.BytesIO(archive.getvalue()), write_back=True)
-    next(iter(reader))
-    with (tmp_path / "f").open("wb") as file:
-        reader.copy_to(file.fileno())
-    assert (tmp_path / "f").read_bytes() == data
-    assert handed == [(0, 8 << 20), (8 << 20, 8 << 20)]

@@ -1,7 +1,9 @@
+import errno
 import gzip
 import hashlib
 import io
 import os
+from contextlib import nullcontext
 from pathlib import Path
 
 import pytest
@@ -51,3 +53,18 @@ def test_large_files_are_replaced_and_let_go_before_the_end(tmp_path):
     assert len(list(Path("/proc/self/fd").iterdir())) <= before
     sizes = {one.name: one.stat().st_size for one in tmp_path.iterdir()}
     assert sizes == {"a": 1, "b": 1, "twin": 9 << 20}
+
+
+@pytest.mark.parametrize(("size_mib", "write_back"), [(17, False), (15, True), (17, True)])
+def test_a_large_archive_is_synced_early_and_learns_of_a_failed_write(
+    tmp_path, monkeypatch, size_mib, write_back
+):
+    def fail(_descriptor):
+        raise OSError(errno.EIO, "lost")
+
+    monkeypatch.setattr("sampan.linux.sync.syncfs", fail)
+    data = os.urandom(1 << 20) * size_mib
+    is_synced = write_back and size_mib > 16
+    with pytest.raises(OSError, match="lost") if is_synced else nullcontext():
+        plain_extract(io.BytesIO(make_tar({"a": data})), tmp_path, write_back=write_back)
+    assert (tmp_path / "a").read_bytes() == data
