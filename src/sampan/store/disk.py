@@ -1,9 +1,9 @@
-"""Sizes of directory trees. Files that vanish meanwhile, or lie beyond PATH_MAX, don't count."""
+"""Walk and measure trees. Files that vanish meanwhile, or lie beyond PATH_MAX, don't count."""
 
 import os
 import stat
 from collections.abc import Iterator
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from pathlib import Path
 
 _BLOCK = 512  # the unit of st_blocks, whatever the file system's own
@@ -35,17 +35,31 @@ def measure_files(path: Path) -> tuple[int, int]:
 def _walk(path: Path) -> Iterator[tuple[os.stat_result, bool]]:
     """Yield the status of each entry below `path`, and whether it is its inode's first name."""
     seen: set[tuple[int, int]] = set()
-    pending = [os.fspath(path)]
+    for name, found in walk_tree(path, is_changing=True):
+        if name:
+            inode = found.st_dev, found.st_ino
+            yield found, inode not in seen
+            if found.st_nlink > 1 and not stat.S_ISDIR(found.st_mode):
+                seen.add(inode)
+
+
+def walk_tree(
+    root: str | Path, *, is_changing: bool = False
+) -> Iterator[tuple[str, os.stat_result]]:
+    """Yield the path below `root` and the status of each entry, first of `root` itself.
+
+    Of a tree that `is_changing`, entries that can't be read are left out. Else raises OSError.
+    """
+    passing = suppress(OSError) if is_changing else nullcontext()
+    with passing:
+        yield "", os.lstat(root)
+    pending = [""] if os.path.isdir(root) else []  # noqa: PTH112 - never raises
     while pending:
-        with suppress(OSError), os.scandir(pending.pop()) as entries:
+        folder = pending.pop()
+        with passing, os.scandir(f"{root}{folder}") as entries:
             for entry in entries:
-                try:
-                    found = entry.stat(follow_symlinks=False)
-                except OSError:
-                    continue
-                inode = found.st_dev, found.st_ino
-                yield found, inode not in seen
-                if stat.S_ISDIR(found.st_mode):
-                    pending.append(entry.path)
-                elif found.st_nlink > 1:
-                    seen.add(inode)
+                with passing:
+                    path, found = f"{folder}/{entry.name}", entry.stat(follow_symlinks=False)
+                    yield path, found
+                    if stat.S_ISDIR(found.st_mode):
+                        pending.append(path)

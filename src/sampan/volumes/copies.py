@@ -21,8 +21,8 @@ from sampan.lib.atomicfile import write_atomic
 from sampan.lib.concurrency.thread_streams import BlockingSink, BlockingSource
 from sampan.lib.go import gotime
 from sampan.linux.sync import sync_folder
+from sampan.store.disk import walk_tree
 from sampan.store.removal import remove_tree
-from sampan.volumes.folders import walk_tree
 from sampan.volumes.store import VolumeStore
 from sampan.volumes.tree_stream import TreeSender, read_tree
 

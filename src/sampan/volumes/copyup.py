@@ -14,9 +14,9 @@ from sampan.lib.atomicfile import write_all
 from sampan.lib.tar.file_entries import find_kind, make_entry
 from sampan.lib.tar.reader import CHUNK, TarEntry, TarKind, TarReader
 from sampan.linux.idmap import IdMap
+from sampan.store.disk import walk_tree
 from sampan.store.trees.entry_owners import to_machine
 from sampan.store.trees.extractor import Extractor
-from sampan.volumes.folders import walk_tree
 
 _DIRECTORY = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC
 _FILE = os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC

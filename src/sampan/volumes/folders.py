@@ -3,10 +3,11 @@
 import fcntl
 import os
 import tempfile
-from collections.abc import Callable, Hashable, Iterator
+from collections.abc import Callable, Hashable
 from contextlib import suppress
 from pathlib import Path
 
+from sampan.store.disk import walk_tree
 from sampan.store.removal import remove_tree
 
 _FICLONE = 0x40049409  # <linux/fs.h>
@@ -31,19 +32,6 @@ def can_clone(folder: str | Path, target: Path) -> bool:
         fcntl.ioctl(copy, _FICLONE, source.fileno())
         return True
     return False
-
-
-def walk_tree(root: str | Path) -> Iterator[tuple[str, os.stat_result]]:
-    """Yield the path below `root` and the status of each entry, first of `root` itself."""
-    yield "", os.lstat(root)
-    pending = [""] if Path(root).is_dir() else []
-    while pending:
-        folder = pending.pop()
-        with os.scandir(f"{root}{folder}") as entries:
-            for entry in entries:
-                yield f"{folder}/{entry.name}", entry.stat(follow_symlinks=False)
-                if entry.is_dir(follow_symlinks=False):
-                    pending.append(f"{folder}/{entry.name}")
 
 
 def sign_tree(root: str | Path, facts: Callable[[os.stat_result], Hashable]) -> int | None:

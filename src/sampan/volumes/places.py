@@ -10,7 +10,7 @@ import hashlib
 import os
 import shutil
 import stat
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from contextlib import suppress
 from operator import attrgetter
 from pathlib import Path
@@ -21,6 +21,7 @@ from sampan.errors import NotFound
 from sampan.lib.go import gotime
 from sampan.lib.units import NANOS, human_size
 from sampan.linux.sync import sync_folder
+from sampan.store.disk import walk_tree
 from sampan.store.trees.tree_copy import Progress, TreeCopy
 from sampan.volumes.drivers import is_host_bind
 from sampan.volumes.folders import can_clone, remove_folder, sign_tree
@@ -64,7 +65,7 @@ class DataPlace(Struct, frozen=True):
             return "the host writes there too"
         is_cloned = can_clone(self.path if self.path.is_dir() else self.path.parent, volumes)
         size_bytes, device = 0, self.path.stat().st_dev
-        for count, (_, facts) in enumerate(_scan(self.path)):
+        for count, (_, facts) in enumerate(walk_tree(self.path, is_changing=True)):
             size_bytes += 0 if is_cloned else facts.st_blocks * 512
             if facts.st_dev != device:
                 return "another file system is mounted in it"
@@ -74,7 +75,8 @@ class DataPlace(Struct, frozen=True):
         return "" if has_room else NO_ROOM
 
     def is_written_since(self, moment_ns: int) -> bool:
-        return any(facts.st_ctime_ns > moment_ns for _, facts in _scan(self.path))
+        entries = walk_tree(self.path, is_changing=True)
+        return any(facts.st_ctime_ns > moment_ns for _, facts in entries)
 
     def begin_copy(self, draft: Path, progress: Progress) -> None:
         """Copy what is at rest into a draft while containers write; `finish_copy` does the rest.
@@ -150,18 +152,10 @@ def expire_snapshots(store: VolumeStore) -> None:
         VolumeSnapshots(volume).expire(store.name_scratch())
 
 
-def _scan(root: Path) -> Iterator[tuple[Path, os.stat_result]]:
-    """Yield the folders and files of a tree that may be changing, or a single file."""
-    for folder, _, names in os.walk(root) if root.is_dir() else [(str(root), [], [])]:
-        for name in ("", *names):
-            with suppress(FileNotFoundError):
-                yield (path := Path(folder, name)), path.lstat()
-
-
 def _remove_files(root: Path, is_stale: Callable[[os.stat_result], bool]) -> None:
-    for path, facts in _scan(root):
+    for path, facts in walk_tree(root, is_changing=True):
         if is_stale(facts) and not stat.S_ISDIR(facts.st_mode):
-            path.unlink()
+            Path(f"{root}{path}").unlink()
 
 
 def _copy(source: Path, target: Path, progress: Progress) -> None:

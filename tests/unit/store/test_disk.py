@@ -2,8 +2,11 @@
 
 import os
 import subprocess
+from itertools import islice
 
-from sampan.store.disk import measure_allocated
+import pytest
+
+from sampan.store.disk import measure_allocated, walk_tree
 
 
 def du(path):
@@ -27,3 +30,15 @@ def test_agrees_with_du_on_a_tree_of_all_kinds(tmp_path):
 
 def test_an_empty_directory_has_nothing_below_and_a_missing_one_is_nothing(tmp_path):
     assert measure_allocated(tmp_path, below_only=True) == measure_allocated(tmp_path / "no") == 0
+
+
+def test_only_the_walk_of_a_changing_tree_passes_over_what_has_gone(tmp_path):
+    (tmp_path / "link").symlink_to("/etc")
+    lenient, strict = walk_tree(tmp_path, is_changing=True), walk_tree(tmp_path)
+    (tmp_path / "gone").mkdir()
+    found = [[name for name, _ in islice(walk, 3)] for walk in (lenient, strict)]
+    assert [sorted(names) for names in found] == [["", "/gone", "/link"]] * 2
+    (tmp_path / "gone").rmdir()
+    assert list(lenient) == []
+    with pytest.raises(FileNotFoundError):
+        list(strict)
