@@ -125,7 +125,7 @@ def describe(name: str, work: Workload, figures: dict[str, list[Figure]]) -> tup
 def main() -> int:
     parser = argparse.ArgumentParser(prog="scripts/bench", description=__doc__)
     parser.add_argument("workloads", nargs="*", metavar="workload", help=", ".join(WORKLOADS))
-    parser.add_argument("--rounds", type=int, default=5)
+    parser.add_argument("--rounds", type=int, default=15)
     parser.add_argument("--against", type=Path, metavar="CLONE", help="one with a .venv")
     options = parser.parse_args()
     if unknown := set(options.workloads) - set(WORKLOADS):

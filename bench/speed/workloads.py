@@ -401,7 +401,7 @@ def tcp_1gb(engine, scratch):
         yield lambda: engine.time(lambda: subprocess.run(words, check=True))
 
 
-@workload(0.4, ("dockerd",), "wall", rounds=3)
+@workload(0.4, ("dockerd",), "wall", rounds=7)
 def boot_50(engine, scratch):
     """from the daemon's start after a reboot until 50 ports answer (goal: by the clock)"""
     ports, options = range(8100, 8150), ("--restart", "always", "--stop-signal", "KILL")
@@ -418,7 +418,7 @@ def idle_memory(engine, scratch):
     yield lambda: Figure(engine.memory_mib())
 
 
-@workload(1.5, ("dockerd",), rounds=2)
+@workload(1.5, ("dockerd",), rounds=3)
 def idle_manager(engine, scratch):
     """10 s of a swarm's only manager without services"""
     engine.docker("swarm", "init", "--advertise-addr=127.0.0.1")
