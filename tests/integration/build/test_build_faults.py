@@ -10,6 +10,7 @@ from integration.build.remains import check_gone, left, wait_for_processes
 from integration.harness import eventually
 from integration.killing import check_whole, wait_until
 from integration.small_disk import FULL, MIB, engine_on_small_disk
+from sampan.store.disk import measure_files
 
 SLEEP = "sleep 6431"
 MOUNTS = (
@@ -60,7 +61,8 @@ def while_placing(engine, begin):
 def while_committing(engine, begin):
     """The step's layer becomes a blob."""
     client, ingest = begin(96), engine.home / "data/content/ingest"
-    wait_until(lambda: any(one.stat().st_size > MIB for one in ingest.iterdir()), "no layer")
+    # small blobs of earlier steps come and go meanwhile
+    wait_until(lambda: measure_files(ingest)[0] > MIB, "no layer")
     return client
 
 
