@@ -2,7 +2,7 @@
 
 The page's template has two marks (HTML comments; what users wrote is escaped, so none is theirs).
 What is before the first is sent at once, then the log as it comes, then how it ended in the
-second one's place, then the rest. A browser shows what it has. Rights are looked at anew before
+second one's place, then the rest. A browser shows what it has. Rights are looked at anew for
 each piece: who loses them, or signs out, sees no more of the log.
 """
 
@@ -65,12 +65,12 @@ async def _read_pieces(
     offset, until = 0, asyncio.get_running_loop().time() + LONGEST_S
     end = ""
     while True:
-        # asked before each read, for the rights; once the end is known nothing comes after it
-        end = await ended() or end
+        had_ended = bool(end)  # only a read that begins after the end gets the last lines
         piece = await read(offset, PIECE_BYTES)
+        end = await ended() or end  # checks the rights: after the read, for all that it has got
         offset += len(piece)
         yield decoder.decode(piece), end
-        if piece:
+        if piece or (end and not had_ended):
             continue
         if end or asyncio.get_running_loop().time() > until:
             return

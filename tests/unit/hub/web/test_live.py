@@ -1,0 +1,36 @@
+"""A growing log shows every line up to its end, and none from after the loss of the right."""
+
+import pytest
+
+from sampan.hub.web.views.live import Gone, _read_pieces
+
+
+async def test_a_line_written_after_the_loss_of_the_right_is_not_shown():
+    lost = []
+
+    async def read(_offset, _size):
+        lost.append(True)  # signed out while the read waited for a thread
+        return b"secret\n"
+
+    async def ended():
+        if lost:
+            raise Gone
+        return ""
+
+    with pytest.raises(Gone):
+        await anext(_read_pieces(read, ended))
+
+
+async def test_a_line_written_just_before_the_end_is_shown():
+    log = bytearray()
+
+    async def read(offset, _size):
+        return bytes(log[offset:])
+
+    async def ended():
+        log[:] = b"last\n"
+        return "Build success."
+
+    pieces = [piece async for piece in _read_pieces(read, ended)]
+    assert "".join(text for text, _ in pieces) == "last\n"
+    assert pieces[-1][1] == "Build success."
