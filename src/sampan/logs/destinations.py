@@ -8,6 +8,7 @@ that the driver's `make_settings` returned: `network`, with `paths` or `host` an
 import asyncio
 import errno
 import os
+import select
 import socket
 import ssl
 import time
@@ -59,6 +60,15 @@ class Destination:
         return context
 
 
+def _has_ended(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> bool:
+    """Return whether the receiver has left. The kernel may know it before the loop does."""
+    if reader.at_eof() or writer.is_closing():
+        return True
+    poll = select.poll()
+    poll.register(writer.get_extra_info("socket"), select.POLLRDHUP)
+    return bool(poll.poll(0))
+
+
 class SocketDestination(Destination):
     """A receiver of single messages. A message counts as taken once the kernel has it."""
 
@@ -84,7 +94,7 @@ class SocketDestination(Destination):
     async def connect(self) -> None:
         """Make a connection, unless one is open and younger than the setting `renew_s`."""
         is_old = 0 < self.settings.get("renew_s", 0) < time.monotonic() - self._connected_at
-        if self._stream and (is_old or self._stream[0].at_eof() or self._stream[1].is_closing()):
+        if self._stream and (is_old or _has_ended(*self._stream)):
             await self.close()
         if self._stream or self._datagrams:
             return

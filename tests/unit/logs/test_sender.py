@@ -5,6 +5,7 @@ import socket
 import pytest
 
 from sampan.logs import sender
+from sampan.logs.destinations import SocketDestination
 from sampan.runtime.monitor import logqueue
 from unit.logs.receivers import StreamReceiver, receive
 
@@ -63,6 +64,16 @@ def test_a_receiver_that_comes_back_gets_what_waited(start):
     with StreamReceiver(address=receiver.address) as receiver:
         running.until(lambda: b"two\n" in receiver.data)
     assert b"one" not in receiver.data
+
+
+async def test_a_receiver_s_end_is_seen_before_the_loop_has_read_it():
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        settings = {"network": "tcp", "host": "127.0.0.1", "port": listener.getsockname()[1]}
+        destination = SocketDestination(settings, print)
+        await destination.connect()
+        listener.accept()[0].close()
+    with pytest.raises(ConnectionRefusedError):
+        await destination.connect()
 
 
 def fill(running):
