@@ -185,7 +185,7 @@ check_reboot() {
     log=$({ docker logs -t db; docker logs -t user; } 2>&1 | sort)
     [[ $log = *"got USR1"*"received fast shutdown request"*"database system is shut down"* ]] || fail "no clean stops in order: $log"
     lacks "$log" "smart shutdown"
-    lacks "$log" "not properly shut down"
+    lacks "${log#*received fast shutdown request}" "not properly shut down" # an earlier step may have killed it
     clear_containers
 }
 
