@@ -69,7 +69,7 @@ from sampan.wire.containers import Ulimit
 
 if TYPE_CHECKING:
     from sampan.engine.definitions.containers import ContainerDefinitions
-    from sampan.engine.replacement.replacer import Replacer
+    from sampan.engine.updates.replacer import Replacer
 
 
 class ContainerVerbs(Struct, frozen=True):
@@ -121,12 +121,12 @@ class ContainerWiring:
     @cached_property
     def replacer(self) -> "Replacer":
         """The verb of rolling updates; its modules are loaded on first use."""
-        from sampan.engine.replacement.data import UpdateData
-        from sampan.engine.replacement.handover import ContainerHandover
-        from sampan.engine.replacement.history import KIND, ProjectHistories
-        from sampan.engine.replacement.readiness import ReadinessWatch
-        from sampan.engine.replacement.replacer import Replacer
-        from sampan.engine.replacement.undo import UpdateUndo
+        from sampan.engine.updates.data import UpdateData
+        from sampan.engine.updates.handover import ContainerHandover
+        from sampan.engine.updates.history import KIND, ProjectHistories
+        from sampan.engine.updates.readiness import ReadinessWatch
+        from sampan.engine.updates.replacer import Replacer
+        from sampan.engine.updates.undo import UpdateUndo
 
         shared, verbs = self._shared, self.lifecycle
         data = UpdateData(**shared, store=self._parts.volume_store)

@@ -8,6 +8,7 @@ import os
 
 from msgspec import Struct
 
+from sampan.daemon.auto_updates import UpdateWiring
 from sampan.daemon.building import Building, make_builds
 from sampan.daemon.configuration.config import DaemonConfig
 from sampan.daemon.containers import ContainerWiring
@@ -18,7 +19,6 @@ from sampan.daemon.internet.firewall import advise_on_firewall
 from sampan.daemon.jobs import start_jobs
 from sampan.daemon.mechanisms import Mechanisms
 from sampan.daemon.swarm_seat import SwarmSeat
-from sampan.daemon.updates import UpdateWiring
 from sampan.engine.backups.coverage import BackupCoverage
 from sampan.engine.backups.pauses import BackupPauses
 from sampan.engine.backups.results import BackupResults
@@ -33,9 +33,9 @@ from sampan.engine.disk_usage import DiskUsages
 from sampan.engine.jobs.store import JobStore
 from sampan.engine.networks import LocalNetworks
 from sampan.engine.prune_preview import PrunePreview
-from sampan.engine.replacement.data_rollback import DataRollback
 from sampan.engine.trash.namesakes import Namesakes
 from sampan.engine.trash.undo import TrashVerbs
+from sampan.engine.updates.data_rollback import DataRollback
 from sampan.engine.volume_copies import VolumeCopier
 from sampan.recorder.recorder import Recorder
 from sampan.recorder.routes import RecorderRouter
@@ -47,12 +47,12 @@ from sampan.server.routers.container_files import ContainerFilesRouter
 from sampan.server.routers.disk_usage import DiskUsageRouter
 from sampan.server.routers.login import make_login_routes
 from sampan.server.routers.networks import make_network_routes
-from sampan.server.routers.replacement import ReplacementRouter
 from sampan.server.routers.services import make_service_routes
 from sampan.server.routers.swarm import make_swarm_routes
 from sampan.server.routers.swarm_files import make_swarm_file_routes
 from sampan.server.routers.trash import make_trash_routes
 from sampan.server.routers.unsupported import make_refusals
+from sampan.server.routers.updates import UpdateRouter
 from sampan.server.routers.volumes import make_copy_routes, make_volume_routes
 from sampan.server.routes import EngineRoute, answer, refresh_before, with_body
 from sampan.volumes.places import BINDS
@@ -182,7 +182,7 @@ async def _start_copier(
     rollback = automatic.data_rollback = DataRollback(
         **core.shared, replacer=replacer, data=replacer.watch.data, copier=copier
     )
-    updates = ReplacementRouter(replacer=replacer, rollback=rollback)
+    updates = UpdateRouter(replacer=replacer, rollback=rollback)
     return [*make_copy_routes(copier), *updates.routes()]
 
 

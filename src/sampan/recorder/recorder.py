@@ -19,8 +19,8 @@ from sampan.engine.containers.io.logs import LogReading
 from sampan.engine.containers.record import HEALTH_UNHEALTHY, Container
 from sampan.engine.containers.verb import ContainerVerb
 from sampan.engine.events import EventNote, RunEnd
-from sampan.engine.replacement.history import ProjectHistories
 from sampan.engine.trash.store import Trash
+from sampan.engine.updates.history import ProjectHistories
 from sampan.errors import Unavailable
 from sampan.linux.cgroups import CgroupLayout
 from sampan.recorder import facts

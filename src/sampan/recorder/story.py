@@ -16,8 +16,8 @@ from msgspec.structs import replace
 from sampan.engine.containers.io.logs import LogReading
 from sampan.engine.containers.record import Container
 from sampan.engine.containers.views.parts import format_status
-from sampan.engine.replacement.history import ProjectHistories, name_history
 from sampan.engine.trash.store import Trash
+from sampan.engine.updates.history import ProjectHistories, name_history
 from sampan.errors import InvalidArgument, NotFound, Unavailable
 from sampan.lib.go.gotime import now_ns
 from sampan.lib.ids import short

@@ -13,10 +13,10 @@ import pytest
 from integration.harness import SAMPAN
 from integration.registry.fronts import AUTHORITY, KINDS, open_front
 from integration.registry.registry_parts import pulled, pushed, texts
+from sampan.engine.auto_updates.releases import Releases
 from sampan.engine.builds.remote import UrlDownloader
 from sampan.engine.images.remote.search import ImageSearch
 from sampan.engine.images.remote.url_archive import RemoteArchives
-from sampan.engine.updates.releases import Releases
 from sampan.errors import SampanError
 from sampan.hub.automation.addresses import AddressGuard
 from sampan.hub.automation.outgoing import Poster

@@ -20,7 +20,7 @@ from bench.reliability.updates import (
     update_under_load,
 )
 from integration.harness import read_page
-from sampan.engine.replacement import drain
+from sampan.engine.updates import drain
 
 DYING = """import os, runpy, sampan.compose.api
 sampan.compose.api.EngineApi.{} = lambda *_: os._exit(9)

@@ -84,7 +84,7 @@ def _check_values(config: DaemonConfig) -> None:
     if config.metrics_addr and not re.fullmatch(r".*:[0-9]{1,5}", config.metrics_addr):
         raise InvalidArgument(f"invalid metrics-addr {config.metrics_addr}: it is HOST:PORT")
     if config.update_window or config.update_interval != DaemonConfig().update_interval:
-        from sampan.engine.updates import rules  # few set them
+        from sampan.engine.auto_updates import rules  # few set them
 
         rules.is_open(config.update_window, 0)
         rules.parse_interval_ns(config.update_interval)

@@ -150,7 +150,7 @@ class NetworkShare(Struct, frozen=True):
 
 
 class Succession(Struct, frozen=True):
-    """A container's part in an unfinished replacement (engine/replacement), which hides it.
+    """A container's part in an unfinished replacement (engine/updates), which hides it.
 
     `other` is its counterpart, `name` the name that passes between them, and `until_ns` the end of
     a retired container's time for its connections. A successor has the name of its `snapshot`, the

@@ -1,6 +1,6 @@
 """The verbs of clients, which during an update act on the service and not on one of its halves.
 
-A container that is being replaced (engine/replacement) has a hidden counterpart. The id or name of
+A container that is being replaced (engine/updates) has a hidden counterpart. The id or name of
 either stands for both. Outside of updates each verb is the plain one.
 
     stop, kill, rm    end both, and call the update off

@@ -18,7 +18,7 @@ from sampan.engine.domains.certificates import CertificateReader, CertificateSta
 from sampan.engine.domains.proxy import DomainProxy
 from sampan.engine.domains.settings import DomainSettings
 from sampan.engine.domains.targets import WEB_PORTS, group_by_name, list_domains
-from sampan.engine.replacement.readiness import list_listening
+from sampan.engine.updates.readiness import list_listening
 from sampan.errors import SampanError, SystemFailed
 from sampan.lib.log import fields
 from sampan.linux import libc

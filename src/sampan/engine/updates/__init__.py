@@ -1,1 +1,1 @@
-"""Automatic image updates, and the reconnection of containers that share a network."""
+"""Updates: replacing a container by another one, with or without a pause, and their history."""

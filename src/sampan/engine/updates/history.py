@@ -18,8 +18,8 @@ from sampan.engine.containers.record import RETIRED, Container
 from sampan.engine.containers.verb import ContainerVerb
 from sampan.engine.definitions.containers import ContainerDefinitions
 from sampan.engine.events import EngineEvent
-from sampan.engine.replacement.data import MAY_BE_CHANGED, UpdateData
-from sampan.engine.replacement.differences import describe_differences
+from sampan.engine.updates.data import MAY_BE_CHANGED, UpdateData
+from sampan.engine.updates.differences import describe_differences
 from sampan.errors import NotFound, SampanError
 from sampan.lib.go import gotime
 from sampan.lib.labels import COMPOSE

@@ -29,12 +29,12 @@ from sampan.engine.containers.run.stop import Stopper, choose_stop_signal
 from sampan.engine.containers.verb import ContainerVerb
 from sampan.engine.definitions.containers import describe_mount, plan_again
 from sampan.engine.definitions.model import ContainerDefinition
-from sampan.engine.replacement.drain import IDLE_S
-from sampan.engine.replacement.handover import ContainerHandover
-from sampan.engine.replacement.history import ProjectHistories
-from sampan.engine.replacement.policy import explain_stop_first, read_policy
-from sampan.engine.replacement.readiness import ReadinessWatch, check_wanted, list_listening
-from sampan.engine.replacement.undo import INTERRUPTED, UpdateUndo, quote_log
+from sampan.engine.updates.drain import IDLE_S
+from sampan.engine.updates.handover import ContainerHandover
+from sampan.engine.updates.history import ProjectHistories
+from sampan.engine.updates.policy import explain_stop_first, read_policy
+from sampan.engine.updates.readiness import ReadinessWatch, check_wanted, list_listening
+from sampan.engine.updates.undo import INTERRUPTED, UpdateUndo, quote_log
 from sampan.errors import (
     Conflict,
     NotFound,

@@ -11,9 +11,9 @@ from sampan.engine.containers.registry import ContainerRegistry
 from sampan.engine.containers.run.health import HealthChecks
 from sampan.engine.containers.verb import ContainerVerb
 from sampan.engine.domains.targets import list_all_requests
-from sampan.engine.replacement.data import UpdateData
-from sampan.engine.replacement.drain import ConnectionWatch
-from sampan.engine.replacement.policy import choose_timeout_s, read_policy
+from sampan.engine.updates.data import UpdateData
+from sampan.engine.updates.drain import ConnectionWatch
+from sampan.engine.updates.policy import choose_timeout_s, read_policy
 from sampan.errors import Conflict
 from sampan.lib.ids import ContainerId
 

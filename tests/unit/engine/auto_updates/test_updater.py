@@ -5,9 +5,9 @@ from unittest.mock import AsyncMock, MagicMock
 
 import pytest
 
-from sampan.engine.replacement.undo import ReplaceFailed
-from sampan.engine.updates import updater as module
-from sampan.engine.updates.updater import RETRY_NS, ImageUpdater
+from sampan.engine.auto_updates import updater as module
+from sampan.engine.auto_updates.updater import RETRY_NS, ImageUpdater
+from sampan.engine.updates.undo import ReplaceFailed
 from sampan.errors import Conflict, Denied, Unavailable
 from sampan.store.trees.members import NoSpace
 

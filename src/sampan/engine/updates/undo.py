@@ -17,9 +17,9 @@ from sampan.engine.containers.registry import NoSuchContainer
 from sampan.engine.containers.run.remove import RemovalInProgress, Remover
 from sampan.engine.containers.run.stop import Stopper
 from sampan.engine.containers.verb import ContainerVerb
-from sampan.engine.replacement.data import UpdateData
-from sampan.engine.replacement.history import ProjectHistories
-from sampan.engine.replacement.readiness import ReadinessWatch, UpdateCalledOff, check_wanted
+from sampan.engine.updates.data import UpdateData
+from sampan.engine.updates.history import ProjectHistories
+from sampan.engine.updates.readiness import ReadinessWatch, UpdateCalledOff, check_wanted
 from sampan.errors import Conflict, NotFound, NotModified, SampanError
 
 LOG_LINES = 20

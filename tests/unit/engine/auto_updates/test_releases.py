@@ -7,7 +7,7 @@ import pytest
 from aiohttp import web
 from aiohttp.test_utils import RawTestServer
 
-from sampan.engine.updates.releases import ANSWER_S, Releases
+from sampan.engine.auto_updates.releases import ANSWER_S, Releases
 from sampan.errors import SampanError
 from sampan.oci.reference import parse_reference
 from sampan.registry.client import Registries

@@ -10,12 +10,12 @@ from sampan.daemon.containers import ContainerWiring
 from sampan.daemon.core import Core
 from sampan.daemon.images import ImageWiring
 from sampan.daemon.listeners import open_tcp
+from sampan.engine.auto_updates.kept_tags import KeptTags
 from sampan.engine.containers.create.validate import parse_container_mode
 from sampan.engine.containers.record import Container
 from sampan.engine.definitions.model import UpdateDocuments
 from sampan.engine.events import EngineEvent
-from sampan.engine.replacement.data_rollback import DataRollback
-from sampan.engine.updates.kept_tags import KeptTags
+from sampan.engine.updates.data_rollback import DataRollback
 from sampan.errors import InvalidArgument, SampanError
 from sampan.lib.log import fields
 from sampan.registry.client import Registries
@@ -23,9 +23,9 @@ from sampan.server.call import EngineCall
 from sampan.server.routes import EngineRoute
 
 if TYPE_CHECKING:
-    from sampan.engine.updates.hook import UpdateHook
-    from sampan.engine.updates.reconnect import Reconnector
-    from sampan.engine.updates.updater import ImageUpdater
+    from sampan.engine.auto_updates.hook import UpdateHook
+    from sampan.engine.auto_updates.updater import ImageUpdater
+    from sampan.engine.containers.run.reconnect import Reconnector
 
 log = logging.getLogger(__name__)
 
@@ -102,18 +102,18 @@ class UpdateWiring:
         if container.request is not None:
             self._ensure_updater().note_created(container)
         if self._reconnector is None and parse_container_mode(container.host.NetworkMode):
-            from sampan.engine.updates.reconnect import Reconnector
+            from sampan.engine.containers.run.reconnect import Reconnector
 
             self._reconnector = Reconnector(**self._core.shared, stopper=self._containers.stopper)
             self._reconnector.wake()
 
     def _ensure_updater(self) -> "ImageUpdater":
         if self._updater is None:
-            from sampan.engine.updates.checker import ReleaseChecker
-            from sampan.engine.updates.installer import Installer
-            from sampan.engine.updates.releases import Releases
-            from sampan.engine.updates.rules import parse_interval_ns
-            from sampan.engine.updates.updater import ImageUpdater, UpdateSettings
+            from sampan.engine.auto_updates.checker import ReleaseChecker
+            from sampan.engine.auto_updates.installer import Installer
+            from sampan.engine.auto_updates.releases import Releases
+            from sampan.engine.auto_updates.rules import parse_interval_ns
+            from sampan.engine.auto_updates.updater import ImageUpdater, UpdateSettings
 
             core, replacer = self._core, self._containers.replacer
             checker = ReleaseChecker(
@@ -142,7 +142,7 @@ class UpdateWiring:
 
     @cached_property
     def _hook(self) -> "UpdateHook":
-        from sampan.engine.updates.hook import UpdateHook
+        from sampan.engine.auto_updates.hook import UpdateHook
 
         hook = UpdateHook(
             documents=self._hooks,

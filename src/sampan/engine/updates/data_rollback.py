@@ -11,8 +11,8 @@ from contextlib import AsyncExitStack, suppress
 from sampan.engine.containers.record import Container
 from sampan.engine.containers.run.dependencies import group_to_stop
 from sampan.engine.containers.verb import ContainerVerb
-from sampan.engine.replacement.data import UpdateData
-from sampan.engine.replacement.replacer import Replacer
+from sampan.engine.updates.data import UpdateData
+from sampan.engine.updates.replacer import Replacer
 from sampan.engine.volume_copies import CopyState, VolumeCopier
 from sampan.errors import Conflict, NotFound, NotModified
 from sampan.volumes.places import DataPlace

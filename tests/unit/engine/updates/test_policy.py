@@ -2,7 +2,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from sampan.engine.replacement.policy import choose_timeout_s, read_policy
+from sampan.engine.updates.policy import choose_timeout_s, read_policy
 from sampan.wire.containers import ContainerConfig, HealthConfig
 
 S = 1_000_000_000

@@ -2,7 +2,7 @@
 
     ask the registry -> note the sighting -> choose -> pull by digest -> install -> move the tag
 
-The replacement (engine/replacement) is the commit point, and undoes itself. The local tag moves
+The replacement (engine/updates) is the commit point, and undoes itself. The local tag moves
 only afterwards, so it never names an image that failed or is still cooling down.
 
 A project's containers with one repository are checked (checker.py) in a task of their own, so that
@@ -20,20 +20,20 @@ from functools import partial
 import msgspec
 from msgspec import field
 
+from sampan.engine.auto_updates import rules
+from sampan.engine.auto_updates.checker import NO_PLATFORM, ReleaseChecker, RoundAnswers, Watched
+from sampan.engine.auto_updates.installer import Installer, Release
+from sampan.engine.auto_updates.rules import Sighting
 from sampan.engine.causes import AUTOMATIC_UPDATE, caused_by
 from sampan.engine.containers.record import Container
 from sampan.engine.containers.registry import NoSuchContainer
+from sampan.engine.containers.run.reconnect import list_names
 from sampan.engine.containers.run.remove import RemovalInProgress
 from sampan.engine.containers.verb import ContainerVerb
-from sampan.engine.replacement.history import name_history
-from sampan.engine.replacement.readiness import UpdateCalledOff
-from sampan.engine.replacement.replacer import AlreadyReplacing
-from sampan.engine.replacement.undo import ReplaceFailed
-from sampan.engine.updates import rules
-from sampan.engine.updates.checker import NO_PLATFORM, ReleaseChecker, RoundAnswers, Watched
-from sampan.engine.updates.installer import Installer, Release
-from sampan.engine.updates.reconnect import list_names
-from sampan.engine.updates.rules import Sighting
+from sampan.engine.updates.history import name_history
+from sampan.engine.updates.readiness import UpdateCalledOff
+from sampan.engine.updates.replacer import AlreadyReplacing
+from sampan.engine.updates.undo import ReplaceFailed
 from sampan.errors import SampanError, Unavailable, Unsupported
 from sampan.lib.go import gotime
 from sampan.lib.ids import ContainerId, short

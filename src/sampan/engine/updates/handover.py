@@ -14,7 +14,7 @@ from sampan.engine.containers.record import Container, Succession
 from sampan.engine.containers.run.networking import Networking
 from sampan.engine.containers.verb import ContainerVerb
 from sampan.engine.domains.targets import list_all_requests
-from sampan.engine.replacement.readiness import check_wanted
+from sampan.engine.updates.readiness import check_wanted
 from sampan.errors import Conflict
 from sampan.lib.go import gotime
 from sampan.lib.ids import ContainerId

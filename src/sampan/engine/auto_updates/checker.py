@@ -12,13 +12,13 @@ from pathlib import Path
 import msgspec
 from msgspec import field
 
+from sampan.engine.auto_updates import rules
+from sampan.engine.auto_updates.releases import Releases, read_credentials
+from sampan.engine.auto_updates.rules import Sighting, UpdateRule
 from sampan.engine.containers.record import Container
 from sampan.engine.images.remote.pull import Puller
 from sampan.engine.images.tag import Tagger
-from sampan.engine.replacement.history import ProjectHistories, name_history
-from sampan.engine.updates import rules
-from sampan.engine.updates.releases import Releases, read_credentials
-from sampan.engine.updates.rules import Sighting, UpdateRule
+from sampan.engine.updates.history import ProjectHistories, name_history
 from sampan.lib.concurrency.workers import Workers
 from sampan.lib.go import gotime
 from sampan.lib.labels import UPDATE

@@ -1,7 +1,7 @@
 import pytest
 
-from sampan.engine.updates import rules
-from sampan.engine.updates.rules import Sighting
+from sampan.engine.auto_updates import rules
+from sampan.engine.auto_updates.rules import Sighting
 from sampan.errors import InvalidArgument
 from sampan.oci.tags import list_allowed_tags
 

@@ -15,7 +15,7 @@ from pathlib import Path
 from sampan.engine.containers.record import Container, MountPoint
 from sampan.engine.containers.run.dependencies import map_dependencies
 from sampan.engine.containers.verb import ContainerVerb
-from sampan.engine.replacement.policy import read_policy
+from sampan.engine.updates.policy import read_policy
 from sampan.errors import Conflict, NotFound, SystemFailed
 from sampan.lib.concurrency.workers import shield
 from sampan.lib.go import gotime

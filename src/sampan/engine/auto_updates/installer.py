@@ -16,16 +16,16 @@ from msgspec.structs import replace
 
 from sampan.engine.containers.create.validate import parse_container_mode
 from sampan.engine.containers.record import Container
+from sampan.engine.containers.run.reconnect import list_names
 from sampan.engine.containers.verb import ContainerVerb
 from sampan.engine.definitions.containers import ContainerDefinitions
 from sampan.engine.definitions.model import ContainerDefinition
 from sampan.engine.definitions.order import order_to_start
-from sampan.engine.replacement.data_rollback import DataRollback
-from sampan.engine.replacement.history import name_history
-from sampan.engine.replacement.policy import has_common_volume, read_policy
-from sampan.engine.replacement.replacer import ReplaceOptions, Replacer
-from sampan.engine.replacement.undo import ReplaceFailed
-from sampan.engine.updates.reconnect import list_names
+from sampan.engine.updates.data_rollback import DataRollback
+from sampan.engine.updates.history import name_history
+from sampan.engine.updates.policy import has_common_volume, read_policy
+from sampan.engine.updates.replacer import ReplaceOptions, Replacer
+from sampan.engine.updates.undo import ReplaceFailed
 from sampan.errors import Conflict, NotFound, NotModified, SampanError
 from sampan.lib.concurrency.locks import KeyedLocks
 from sampan.lib.ids import ContainerId

@@ -18,8 +18,8 @@ from aiohttp import web
 from msgspec import field
 
 from sampan.engine.containers.record import Container
-from sampan.engine.replacement.data_rollback import DataRollback
-from sampan.engine.replacement.replacer import ReplaceOptions, Replacer
+from sampan.engine.updates.data_rollback import DataRollback
+from sampan.engine.updates.replacer import ReplaceOptions, Replacer
 from sampan.errors import Conflict
 from sampan.lib.structs import Collaborator
 from sampan.server import streams
@@ -33,7 +33,7 @@ from sampan.wire.replacement import ChangeRequest, DataRollbackRequest, ReplaceR
 PAUSE_S = 300.0
 
 
-class ReplacementRouter(Collaborator, kw_only=True):
+class UpdateRouter(Collaborator, kw_only=True):
     replacer: Replacer
     rollback: DataRollback
     _paused: dict[str, asyncio.Future[str]] = field(default_factory=dict)

@@ -1,0 +1,1 @@
+"""Automatic image updates: what is checked, when it is installed, and the way back."""

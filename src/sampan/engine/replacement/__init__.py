@@ -1,1 +1,0 @@
-"""Replacing a container by another one, with or without a pause, and the history of that."""
