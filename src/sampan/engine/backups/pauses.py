@@ -9,8 +9,8 @@ import msgspec
 
 from sampan.engine.backups.model import PauseRequest, read_record
 from sampan.engine.backups.sources import is_within
+from sampan.engine.containers.claims.freeze import UPDATE_ENDS_S, Hold
 from sampan.engine.containers.record import Container
-from sampan.engine.containers.run.freeze import UPDATE_ENDS_S, Hold
 from sampan.engine.containers.run.pause import Pauser
 from sampan.errors import Conflict, NotFound
 

@@ -11,7 +11,7 @@ from typing import Any, TypeVar
 
 from msgspec import Struct
 
-from sampan.engine.containers.run.freeze import Freezes
+from sampan.engine.containers.claims.freeze import Freezes
 from sampan.engine.containers.run.starts import Starts
 from sampan.errors import Conflict
 from sampan.lib.ids import ContainerId
