@@ -29,6 +29,19 @@ class ContainerSockets(ContainerVerb, kw_only=True):
     listeners: SocketListeners
     remapping: Remapping
 
+    async def admit(
+        self,
+        container: Container,
+        plans: Sequence[MountPlan],
+        warnings: Sequence[str],
+        *,
+        is_restored: bool,
+    ) -> tuple[Container, list[str]]:
+        """Check a new container; return its record and warnings, given those of its binds."""
+        if SOCKET in container.own_labels:  # its socket stands in for no missing one
+            return container, await self.check(container, plans)
+        return container, list(warnings)
+
     async def check(self, container: Container, plans: Sequence[MountPlan]) -> list[str]:
         """Check a new container that has the label, and return warnings. Raises InvalidArgument."""
         devices = [(plan.options or {}).get("device", "") for plan in plans]
