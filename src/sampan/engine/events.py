@@ -20,6 +20,7 @@ from sampan.lib.go import gotime
 
 if TYPE_CHECKING:
     from sampan.engine.containers.record import Container
+    from sampan.engine.findings import ProblemWatch
     from sampan.logs.jsonfile import JsonLogRecord
     from sampan.runtime.task_spec import ExitStatus
     from sampan.wire.recorder.records import Advice, RecordedFact
@@ -75,6 +76,7 @@ class EventLog:
         # While this node leads a swarm: each node's and service's subject, with its fault or None.
         self.list_swarm_faults: Callable[[], Mapping[str, RecordedFact | None]] | None = None
         self.advisers: list[Callable[[], Awaitable[Sequence[Advice]]]] = []  # asked by `status`
+        self.watches: list[ProblemWatch] = []  # asked by the recorder
 
     def publish(
         self,

@@ -44,6 +44,7 @@ class Problem(Struct, frozen=True):
     crashes: int
     is_announced: bool = False
     ending: RecordedFact | None = None
+    watch: str = ""  # whose finding it is
 
     def summarize(self, *, is_over: bool = False) -> RecordedFact:
         """Return the latest fault, worded as a crash loop if it is one."""

@@ -56,6 +56,7 @@ class FactEntry(Struct, frozen=True):
     fact: RecordedFact
     is_quiet: bool = False
     lines: Sequence[JsonLogRecord] | None = None
+    watch: str = ""  # that has found the fault
 
 
 def read_version(container: Container) -> ImageVersion:

@@ -7,7 +7,7 @@
 Times here are monotonic, and begin anew with each daemon.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 
 from msgspec.structs import replace
 
@@ -33,10 +33,14 @@ class Problems:
         """Let a fact begin or change its subject's problem; return False if it is no news."""
         fact, subject = entry.fact, entry.fact.Subject
         problem = self.open.get(subject)
+        if problem and entry.watch and problem.fault.What == fact.What:
+            return self._refresh(problem, fact)
         if fact.Kind in facts.FAULTS and not entry.is_quiet:
             begun = problem or Problem(fact, fact.Time, 0)
             crashes = begun.crashes + (fact.Kind in facts.CRASHES)
-            self.open[subject] = replace(begun, fault=fact, crashes=crashes, ending=None)
+            self.open[subject] = replace(
+                begun, fault=fact, crashes=crashes, ending=None, watch=entry.watch
+            )
             self._opened_s.setdefault(subject, now_s)
             self._well_s.pop(subject, None)
             # Other parts repeat a fault for as long as it lasts, and a kernel its lack of memory.
@@ -49,6 +53,13 @@ class Problems:
             if is_ending or (fact.Kind == facts.STARTED and not _is_reported(problem)):
                 self.open[subject] = replace(problem, ending=fact if is_ending else None)
         return fact.Kind != facts.SUCCEEDED or bool(fact.Command)
+
+    def _refresh(self, problem: Problem, fault: RecordedFact) -> bool:
+        """Keep the detail of a lasting finding up to date, and the time at which it was found."""
+        refreshed = replace(problem, fault=replace(fault, Time=problem.fault.Time), ending=None)
+        if refreshed != problem:
+            self.open[fault.Subject] = refreshed
+        return False
 
     def announce_due(self, now_s: float) -> list[RecordedFact]:
         """Mark the problems that have settled as announced, and return them."""
@@ -67,11 +78,16 @@ class Problems:
         return [self._end(one, one.ending) for one in found if _is_reported(one) and one.ending]
 
     def review(
-        self, containers: Sequence[Container], swarm: Mapping[str, object] | None, now_s: float
+        self,
+        containers: Sequence[Container],
+        swarm: Mapping[str, object] | None,
+        now_s: float,
+        held: Collection[str] = (),
     ) -> list[RecordedFact]:
         """End the problems of subjects that have been well for long enough; return the ends.
 
         `swarm` has the swarm's subjects with their faults; it is None unless this node leads.
+        The problems of `held` subjects stay open.
         """
         members = facts.group_by_subject(containers if self.open else ())
         ends = []
@@ -79,7 +95,7 @@ class Problems:
             if _is_reported(problem) or not problem.is_announced:
                 continue
             ending = self._find_ending(problem, members[subject], swarm)
-            if ending is None or (swarm and swarm.get(subject)):
+            if ending is None or subject in held or (swarm and swarm.get(subject)):
                 self._well_s.pop(subject, None)
                 continue
             is_calm = ending.Kind not in ENDINGS

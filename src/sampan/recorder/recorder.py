@@ -32,6 +32,7 @@ from sampan.recorder.narrator import FactEntry
 from sampan.recorder.problems import Problems
 from sampan.recorder.settings import RecorderSettings
 from sampan.recorder.store import RecorderStore
+from sampan.recorder.watching import Watches
 from sampan.runtime.task_spec import ExitStatus
 from sampan.wire.recorder.records import RecordedFact
 from sampan.wire.recorder.wording import format_bytes
@@ -65,6 +66,7 @@ class Recorder(ContainerVerb, kw_only=True, dict=True):
         self.journal = RecorderJournal(RecorderStore(root / "recorder.db"), self.settings)
         self.problems, self.sampler = Problems(self.settings), LoadSampler(self.layout)
         self.alerts = Alerts(root / "alerts.json", self.workers, self.background, self._hurry)
+        self.watches = Watches(self.events.watches, self.background)
 
     async def run(self) -> None:
         """Record and alert until cancelled."""
@@ -76,6 +78,8 @@ class Recorder(ContainerVerb, kw_only=True, dict=True):
             is_due = time.monotonic() >= look_s
             look_s = time.monotonic() + self.settings.look_s if is_due else look_s
             try:
+                if is_due:
+                    await self.watches.ask()
                 await self.background.finish(self._work(looks=is_due), what="recorder")
             except Exception:  # the boundary of the task: the next time may go better
                 log.exception("recorder failed")
@@ -107,6 +111,11 @@ class Recorder(ContainerVerb, kw_only=True, dict=True):
         async with self._writing:
             await self._take_notes()
             await self._write()
+
+    async def refresh(self) -> None:
+        """Ask the watches now, and announce or end their problems."""
+        await self.watches.ask()
+        await self.background.finish(self._work(looks=False), what="recorder")
 
     async def aclose(self) -> None:
         await self.flush()
@@ -144,6 +153,8 @@ class Recorder(ContainerVerb, kw_only=True, dict=True):
         notes = self.events.notes
         batch = [notes.popleft() for _ in range(len(notes))]
         for entry in await self.workers.run(self.journal.narrate, batch) if batch else ():
+            self._take(entry)
+        for entry in self.watches.take_news(self.problems.open):
             self._take(entry)
 
     def _take(self, entry: FactEntry) -> None:
@@ -201,7 +212,8 @@ class Recorder(ContainerVerb, kw_only=True, dict=True):
         self._judge_disk(await self.workers.run(measure_disk, self.paths.data_root))
         swarm = self.events.list_swarm_faults() if self.events.list_swarm_faults else None
         self._judge_swarm(swarm or {})
-        return self.problems.review(self.registry.list(), swarm, time.monotonic())
+        held = self.watches.list_held()
+        return self.problems.review(self.registry.list(), swarm, time.monotonic(), held)
 
     def _measure(self, runs: list[tuple[Container, str]], containers: Sequence[Container]) -> None:
         self.sampler.look(runs)

@@ -66,7 +66,7 @@ class RecorderRouter(Collaborator, kw_only=True):
     async def _tell_status(self, _call: EngineCall) -> object:
         from sampan.recorder.reports import report_status
 
-        await self.recorder.flush()
+        await self.recorder.refresh()
         return await report_status(self.recorder, self.backups)
 
     async def _send_subjects(self, call: EngineCall) -> web.Response:

@@ -8,6 +8,7 @@ import asyncio
 import weakref
 from collections import deque
 from collections.abc import Callable, Mapping
+from concurrent.futures import Future
 from contextlib import suppress
 from contextvars import Context, copy_context
 from functools import partial
@@ -118,6 +119,7 @@ class Workers:
         self._calls: SimpleQueue[_Call | None] = SimpleQueue()
         self._threads: dict[Thread, float] = {}  # since when each is at its call; else `inf`
         self._inbox: _Inbox | None = None
+        self._abandoned: dict[str, Thread] = {}  # by the keys of `run_within`
         self.end = weakref.finalize(self, self._calls.put, None)
 
     async def run(self, function: Callable[..., Result], *args: object, **kwargs: object) -> Result:
@@ -137,6 +139,33 @@ class Workers:
         if inbox.underway > len(self._threads) and inbox.relief is None and self._limit > 1:
             inbox.relief = loop.call_later(STUCK_S, self._relieve, inbox)
         return cast("Result", await promise)
+
+    async def run_within(
+        self, limit_s: float | None, function: Callable[..., Result], *args: object, key: str = ""
+    ) -> Result:
+        """Call `function`, which only reads, and give up after `limit_s` or when cancelled.
+
+        This is for disks that may never answer. The call has a thread of its own, which nobody
+        waits for, not even `close`. While an abandoned call with the same `key` still hangs, no
+        other is begun, so that asking again and again costs one thread. Raises TimeoutError.
+        """
+        self._abandoned = {
+            name: thread for name, thread in self._abandoned.items() if thread.is_alive()
+        }
+        if key in self._abandoned:
+            raise TimeoutError(f"{key} still doesn't answer")
+        outcome = Future[Result]()
+        call = partial(copy_context().run, function, *args)
+        thread = Thread(target=_fulfil, args=(outcome, call), name="limited", daemon=True)
+        outcome.set_running_or_notify_cancel()
+        thread.start()
+        try:
+            async with asyncio.timeout(limit_s):
+                return await asyncio.wrap_future(outcome)
+        except TimeoutError:
+            if key and not outcome.done():
+                self._abandoned[key] = thread
+            raise
 
     def _add_thread(self) -> None:
         name = f"{self._name}_{len(self._threads)}"
@@ -168,6 +197,13 @@ async def run_in_own_thread(function: Callable[..., Result], *args: object) -> R
         return await workers.run(function, *args)
     finally:
         workers.end()
+
+
+def _fulfil(outcome: Future[Result], call: Callable[[], Result]) -> None:
+    try:
+        outcome.set_result(call())
+    except BaseException as failure:  # noqa: BLE001 - the caller's, whatever it is
+        outcome.set_exception(failure)
 
 
 def _count_allowed(threads: Mapping[Thread, float], limit: int) -> int:

@@ -1,0 +1,38 @@
+"""Problems that last as long as their cause: a part of the engine says what is wrong *now*.
+
+The recorder asks each watch every 15 seconds, and before it answers `status`. A new finding is an
+open problem with one alert. It is resolved when its watch no longer returns it, also after a
+restart of the daemon. If a watch fails or doesn't answer in time, its problems stay as they are.
+"""
+
+from collections.abc import Awaitable, Callable, Sequence
+from typing import TYPE_CHECKING
+
+from msgspec import Struct
+
+if TYPE_CHECKING:
+    from sampan.engine.containers.record import Container
+
+
+class ProblemFinding(Struct, frozen=True):
+    """Something that is wrong now. It reads: `subject` `what` at 03:12: `detail`.
+
+    The subject is the problem's key. It has a space, so that it is no container's name: "release
+    of shop". `what` is in the past tense, and other words there are a new alert; `detail` may
+    change freely. `command` mends the problem, or shows more.
+    """
+
+    subject: str
+    what: str
+    detail: str = ""
+    command: str = ""
+    # While the finding lasts, no crash or failed update of these containers' services is resolved.
+    containers: Sequence["Container"] = ()
+
+
+class ProblemWatch(Struct, frozen=True):
+    """A source of findings. `name` is stored with its problems; `mended` words their end."""
+
+    name: str
+    find: Callable[[], Awaitable[Sequence[ProblemFinding]]]
+    mended: str = "was mended"

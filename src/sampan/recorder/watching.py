@@ -1,0 +1,87 @@
+"""Ask the watches of other parts for their findings. A slow watch delays only its own news."""
+
+import asyncio
+import logging
+import time
+from collections.abc import Mapping, Sequence
+
+from msgspec import field
+
+from sampan.engine.containers.live import Background
+from sampan.engine.findings import ProblemFinding, ProblemWatch
+from sampan.lib.log import fields
+from sampan.lib.structs import Collaborator
+from sampan.recorder import facts
+from sampan.recorder.facts import Problem, clean, find_subject
+from sampan.recorder.narrator import FactEntry
+from sampan.wire.recorder.records import RecordedFact
+
+log = logging.getLogger(__name__)
+
+_ANSWER_S = 1.0  # a later answer is taken with the next notes
+_DETAIL_LENGTH = 600
+
+
+class Watches(Collaborator):
+    watches: Sequence[ProblemWatch]
+    background: Background
+    _asking: dict[str, asyncio.Task[None]] = field(default_factory=dict)
+    _findings: dict[str, Sequence[ProblemFinding]] = field(
+        default_factory=dict
+    )  # each one's last answer
+    _answered: dict[str, ProblemWatch] = field(default_factory=dict)  # since `take_news`
+
+    async def ask(self) -> None:
+        """Ask the watches that aren't still at their last answer, and wait a moment for them."""
+        begun = []
+        for watch in self.watches:
+            task = self._asking.get(watch.name)
+            if task is None or task.done():
+                task = self.background.spawn(self._ask(watch), what=f"watch {watch.name}")
+                self._asking[watch.name] = task
+                begun.append(task)
+        if begun:
+            await asyncio.wait(begun, timeout=_ANSWER_S)
+
+    async def _ask(self, watch: ProblemWatch) -> None:
+        try:
+            self._findings[watch.name] = await watch.find()
+        except Exception:  # the boundary of the task: its problems stay as they are
+            log.exception(fields("recorder.watch_failed", watch=watch.name))
+        else:
+            self._answered[watch.name] = watch
+
+    def take_news(self, problems: Mapping[str, Problem]) -> list[FactEntry]:
+        """Return a fault for each finding of the new answers, and an end for each that is gone."""
+        news = []
+        for name, watch in self._answered.items():
+            faults = [_make_fault(finding) for finding in self._findings[name]]
+            news += [FactEntry(fault, watch=name) for fault in faults]
+            lasting = {fault.Subject for fault in faults}
+            for subject, problem in problems.items():
+                if problem.watch == name and subject not in lasting:
+                    end = RecordedFact(
+                        Subject=subject, Kind=facts.SUCCEEDED, Time=time.time(), What=watch.mended
+                    )
+                    news.append(FactEntry(end))
+        self._answered.clear()
+        return news
+
+    def list_held(self) -> set[str]:
+        """Return the subjects whose own problems can't end, because a finding concerns them."""
+        held: set[str] = set()
+        for findings in self._findings.values():
+            for finding in findings:
+                held.update(map(find_subject, finding.containers))
+        return held
+
+
+def _make_fault(finding: ProblemFinding) -> RecordedFact:
+    return RecordedFact(
+        Subject=clean(finding.subject),
+        Kind=facts.FAILED,
+        Time=time.time(),
+        What=clean(finding.what),
+        Detail=finding.detail and f": {clean(finding.detail, _DETAIL_LENGTH)}",
+        Command=finding.command,
+    )

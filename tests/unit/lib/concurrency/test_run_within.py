@@ -1,0 +1,31 @@
+import threading
+
+import pytest
+
+from sampan.lib.concurrency.workers import Workers
+
+
+async def test_a_call_that_hangs_is_given_up_and_costs_one_thread():
+    workers = Workers()
+    answered = threading.Event()
+    threads = []
+
+    def look():
+        threads.append(threading.current_thread())
+        answered.wait()
+        return "seen"
+
+    for _ in range(3):
+        with pytest.raises(TimeoutError):
+            await workers.run_within(0.05, look, key="/mnt/nas")
+    workers.close()  # doesn't wait for it
+    answered.set()
+    assert await workers.run_within(None, len, "other") == 5
+    [thread] = threads
+    thread.join()
+    assert await workers.run_within(20, look, key="/mnt/nas") == "seen"
+
+
+async def test_the_error_of_a_limited_call_is_the_callers():
+    with pytest.raises(ValueError, match="literal"):
+        await Workers().run_within(20, int, "x")

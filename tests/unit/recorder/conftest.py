@@ -1,0 +1,3 @@
+"""The fixtures of the engine that a recorder needs."""
+
+from unit.engine.conftest import database, paths, registry, shared  # noqa: F401 - fixtures

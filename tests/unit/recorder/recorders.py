@@ -1,0 +1,41 @@
+"""Recorders on one data root, as each new daemon makes one."""
+
+from contextlib import asynccontextmanager
+
+from sampan.engine.containers.io.logs import LogReading
+from sampan.engine.containers.live import Background
+from sampan.linux.cgroups import CgroupLayout, CgroupVersion
+from sampan.recorder.recorder import Recorder
+from sampan.recorder.settings import parse_recording
+
+
+class EmptyTrash:
+    def find(self, _identifier):
+        return None
+
+    def list_measured(self):
+        return {}
+
+
+@asynccontextmanager
+async def open_recorder(shared, **setting):
+    shared["paths"].data_root.mkdir(exist_ok=True)
+    background = Background()
+    recorder = Recorder(
+        **{**shared, "background": background},
+        settings=parse_recording(setting),
+        layout=CgroupLayout(CgroupVersion.V2, {}, None),
+        logs=LogReading(**shared, journal=None),
+        trash=EmptyTrash(),
+        histories=None,
+    )
+    try:
+        yield recorder
+    finally:
+        await background.aclose()
+        await recorder.aclose()
+
+
+def list_titles(recorder):
+    """Return the titles of the waiting messages, without the host."""
+    return [message.title.partition(": ")[2] for message in recorder.alerts.waiting.values()]
