@@ -7,7 +7,7 @@ An error status becomes an EngineError with the engine's message.
 
 from __future__ import annotations
 
-from sampan.client.errors import ConnectFailed, EmptyName, EngineError, UpgradeRefused
+from sampan.client.errors import ConnectFailed, EmptyName, EngineError, EngineTooOld, UpgradeRefused
 from sampan.client.exchange import Response, SocketStream, encode_query, send
 from sampan.client.transport import EngineAddress, dial
 from sampan.lib.jsontext import NotJson, decode, decode_stream, encode
@@ -49,6 +49,7 @@ class Client:
         self.endpoint = endpoint
         self.version = version
         self.engine = ""  # the Server header of the last response
+        self._engine_headers: dict[str, str] | None = None  # of the first response
         self._prefix = endpoint.prefix + (f"/v{version}" if version else "")
         self._headers = {"Host": endpoint.http_host, "User-Agent": "Sampan-Client/0.1"}
         self._headers.update(headers or {})
@@ -85,6 +86,8 @@ class Client:
             stream.close()
             raise
         self.engine = response.headers.get("server", "")
+        if self._engine_headers is None and response.status != 101:
+            self._engine_headers = response.headers
         if response.status >= 400:
             raise read_failure(response)
         if expect and response.status != expect:
@@ -111,6 +114,22 @@ class Client:
             except ConnectFailed:
                 raise ConnectFailed(f"{method} {target}", error) from error
         return None
+
+    def has(self, feature: str) -> bool:
+        """Return whether the engine has a feature of `lib.features`; ping it if need be."""
+        from contextlib import suppress
+
+        from sampan.lib.features import read_features
+
+        if self._engine_headers is None:
+            with suppress(EngineError):  # a refusal has the headers too
+                self.call("GET", "/_ping").read()
+        return feature in read_features(self._engine_headers or {})
+
+    def require(self, feature: str, purpose: str) -> None:
+        """Raise EngineTooOld, which names the `purpose`, unless the engine has the feature."""
+        if not self.has(feature):
+            raise EngineTooOld(purpose, is_sampan="+sampan" in self.engine)
 
     def get(self, path: str, query: Query = ()) -> Any:
         """Send a GET request, and return the decoded JSON."""

@@ -1,6 +1,6 @@
 """The failures of requests to an engine, with the messages that scripts know from Docker."""
 
-from sampan.errors import InvalidArgument, SampanError, Unavailable
+from sampan.errors import InvalidArgument, SampanError, Unavailable, Unsupported
 from sampan.lib.program_name import PROGRAM, TITLE
 
 
@@ -15,6 +15,19 @@ class EngineError(SampanError):
         super().__init__(f"Error response from daemon: {detail}")
         self.status = status
         self.detail = detail
+
+
+class EngineTooOld(Unsupported):
+    """The engine lacks a feature that a command needs; nothing has been done."""
+
+    def __init__(self, purpose: str, *, is_sampan: bool) -> None:
+        if is_sampan:
+            super().__init__(
+                f"this engine is too old for {purpose}",
+                hint="upgrade it, or restart it if it is upgraded already",
+            )
+        else:
+            super().__init__(f"{purpose} needs Sampan's engine, and this is another")
 
 
 class EmptyName(InvalidArgument):

@@ -6,13 +6,13 @@ from `find_...` and an EngineError with status 404 everywhere else.
 """
 
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import suppress
 from typing import Any
 
 from sampan.client.api import Client, Hijacked, encode_filters
 from sampan.client.errors import EngineError
 from sampan.client.exchange import Response, quote
-from sampan.errors import Unsupported
+from sampan.lib.features import DATA_ROLLBACK, ROLLING_UPDATES
 
 Json = dict[str, Any]
 Query = list[tuple[str, str]]
@@ -59,9 +59,8 @@ class EngineApi:
 
     def replace_container(self, container: str, body: Json) -> Iterator[Json]:
         """Have the engine replace a container, and return the stream of its stages."""
-        with _explaining_missing_route():
-            path = f"/sampan/containers/{quote(container)}/replace"
-            return self.client.objects(self.client.post_raw(path, body=body))
+        path = f"/sampan/containers/{quote(container)}/replace"
+        return self.client.objects(self.client.post_raw(path, body=body))
 
     def proceed(self, container: str, error: str = "") -> None:
         """End the pause of a replacement; with `error`, as a failure."""
@@ -69,24 +68,24 @@ class EngineApi:
 
     def note_change(self, project: str, body: Json) -> bool:
         """Note a change's beginning or failure; return False if no history is kept."""
-        if "+sampan" not in self.client.engine:
+        if not self.client.has(ROLLING_UPDATES):
             return False
         try:
             self.client.post(f"/sampan/projects/{quote(project)}/history", body=body)
-        except EngineError:  # an older engine, or a proxy that allows only Docker's routes
+        except EngineError:  # a proxy that allows only Docker's routes
             if body.get("Snapshot"):
                 raise
             return False
         return True
 
     def list_changes(self, project: str) -> list[Json]:
-        with _explaining_missing_route():
-            return list(
-                self.client.get(f"/sampan/projects/{quote(project)}/history", [("failed", "1")])
-            )
+        self.client.require(ROLLING_UPDATES, "a project's history")
+        path = f"/sampan/projects/{quote(project)}/history"
+        return list(self.client.get(path, [("failed", "1")]))
 
     def return_data(self, project: str, body: Json) -> dict[str, str]:
         """Return containers' data to before their changes; return the snapshots' names by place."""
+        self.client.require(DATA_ROLLBACK, "rollback --with-data")
         return dict(
             self.client.post(f"/sampan/projects/{quote(project)}/data", body=body)["Snapshots"]
         )
@@ -233,16 +232,6 @@ class EngineApi:
 
     def events(self, query: Query) -> Response:
         return self.client.call("GET", "/events", query=query)
-
-
-@contextmanager
-def _explaining_missing_route() -> Iterator[None]:
-    try:
-        yield
-    except EngineError as error:
-        if error.status != NOT_FOUND:
-            raise
-        raise Unsupported("this engine has no rolling updates, history or rollback") from error
 
 
 def _make_container_path(container: str, rest: str = "") -> str:

@@ -25,6 +25,7 @@ from aiohttp.streams import StreamReader
 from sampan.engine.causes import serving
 from sampan.engine.sockets.listening import SocketAccess
 from sampan.errors import SampanError, Unavailable
+from sampan.lib import features
 from sampan.lib.spans import span
 from sampan.server.call import BODY_LIMIT_BYTES, EngineCall
 from sampan.server.connection import ClientConnection, Hangups, NoResponse
@@ -47,6 +48,7 @@ BASE_HEADERS: Mapping[str, str] = {
     "Docker-Experimental": "false",
     "Ostype": "linux",
     "Server": f"Docker/{REPORTED_VERSION} (linux)",
+    features.HEADER: ",".join(features.FEATURES),
 }
 
 # The last segments of the routes whose POST or PUT needs room on the disk.

@@ -3,6 +3,7 @@
 from sampan.cli.command import Command, Exit
 from sampan.cli.context import Context
 from sampan.cli.output import Columns, Listing, render_document
+from sampan.lib.features import AUTO_UPDATES, DATA_ROLLBACK
 from sampan.lib.text.flags import Flag, Flags
 
 _COLUMNS: Columns = {
@@ -15,14 +16,16 @@ _COLUMNS: Columns = {
 
 
 def run_updates(context: Context, flags: Flags, _arguments: list[str]) -> None:
+    context.client.require(AUTO_UPDATES, "updates")
     listing = Listing("*formatter.updateContext", _COLUMNS, tuple(_COLUMNS))
     context.out(listing.text(context.client.get("/sampan/updates"), flags.text("format")))
 
 
 def run_hook(context: Context, flags: Flags, _arguments: list[str]) -> None:
+    if flags.on("remove") and flags.given("listen"):
+        raise Exit(1, "conflicting options: --listen and --remove")
+    context.client.require(AUTO_UPDATES, "updates hook")
     if flags.on("remove"):
-        if flags.given("listen"):
-            raise Exit(1, "conflicting options: --listen and --remove")
         context.client.delete("/sampan/updates/hook")
         return
     hook = context.client.post("/sampan/updates/hook", [("listen", flags.text("listen"))])
@@ -31,6 +34,7 @@ def run_hook(context: Context, flags: Flags, _arguments: list[str]) -> None:
 
 
 def run_rollback(context: Context, flags: Flags, names: list[str]) -> None:
+    context.client.require(DATA_ROLLBACK, "updates rollback")
     query = [("container", names[0]), ("with-data", str(int(flags.on("with-data"))))]
     image = context.client.post("/sampan/updates/rollback", query)["Image"]
     data = "the data from before the update" if flags.on("with-data") else "today's data"

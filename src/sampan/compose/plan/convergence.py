@@ -9,6 +9,7 @@ from collections.abc import Sequence
 from functools import partial
 from typing import Protocol
 
+from sampan.client.guards import require_guards
 from sampan.compose.api import EngineApi
 from sampan.compose.apply.apply import Apply, ApplyOptions
 from sampan.compose.apply.conditions import (
@@ -27,6 +28,7 @@ from sampan.compose.plan.images import ImageChoice, list_other_images, plan_imag
 from sampan.compose.plan.observe import ObservedProject, observe, observe_images
 from sampan.compose.plan.plan import PlanOptions, plan_up
 from sampan.errors import SampanError
+from sampan.lib.features import DATA_ROLLBACK, ROLLING_UPDATES
 from sampan.lib.records import LightRecord, replace
 
 
@@ -82,10 +84,24 @@ class Convergence:
         for service in self._project.services.values():
             check_supported(service)
             read_update_settings(self._project, service)
+            require_guards(self._api.client, service.labels)
         services = self._project.services.values()
         references = [name_image(self._project, service) for service in services]
         references += [image for service in services for image in list_other_images(service)]
         return observe(self._api, self._project, references)
+
+    def _require_features(self, plan: ProjectPlan) -> None:
+        """Refuse a plan whose updates or snapshots the engine can't make."""
+        for action in plan.actions:
+            if action.kind is ActionKind.REPLACE:
+                self._api.client.require(ROLLING_UPDATES, "a rolling update")
+            is_update = action.kind in {ActionKind.REPLACE, ActionKind.RECREATE}
+            if (
+                is_update
+                and action.container
+                and read_snapshot(self._project, action.key) == "true"
+            ):
+                self._api.client.require(DATA_ROLLBACK, "a snapshot before an update")
 
     def _get_image_choice(self) -> ImageChoice:
         """Return the options for pulling and building, stamped with the current time."""
@@ -110,7 +126,9 @@ class Convergence:
 
     def _plan_up(self, observed: ObservedProject) -> ProjectPlan:
         """Plan, and warn of the data that a failed update couldn't set back."""
-        project, plan = self._project, plan_up(self._project, observed, self._wanted.plan)
+        project = self._project
+        plan = plan_up(project, observed, self._wanted.plan)
+        self._require_features(plan)
         warnings = [
             f"{place} can't be set back if {one.key} fails: {why}"
             for one in plan.actions

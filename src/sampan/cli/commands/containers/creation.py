@@ -110,7 +110,7 @@ def _parse_image(image: str) -> tuple[str, str] | None:
 def create_container(
     context: Context,
     flags: Flags,
-    body: dict[str, object],
+    body: dict[str, Any],
     image: str,
     post: Callable[[list[tuple[str, str]]], Any] | None = None,
 ) -> str:
@@ -119,6 +119,10 @@ def create_container(
     `post` replaces the create request; it gets the same query.
     """
     reference = _parse_image(image)
+    if labels := body.get("Labels"):
+        from sampan.client.guards import require_guards
+
+        require_guards(context.client, labels)
     cidfile = CidFile(flags.text("cidfile"))
     logins = lend_socket(context, body) if flags.on("use-api-socket") else b""
     post = post or (lambda query: context.client.post("/containers/create", query, body))

@@ -4,6 +4,7 @@ from sampan.cli.command import Command
 from sampan.cli.context import Context
 from sampan.cli.hints import Any
 from sampan.cli.output import Listing
+from sampan.lib import features
 from sampan.lib.text.flags import Flag, Flags
 
 
@@ -24,6 +25,7 @@ _COLUMNS: dict[str, Any] = {
 
 
 def run_domains(context: Context, flags: Flags, _arguments: list[str]) -> None:
+    context.client.require(features.DOMAINS, "domains")
     listing = Listing("*formatter.domainContext", _COLUMNS, tuple(_COLUMNS))
     context.out(listing.text(context.client.get("/sampan/domains"), flags.text("format")))
 

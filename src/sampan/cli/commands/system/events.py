@@ -10,6 +10,7 @@ from sampan.cli.hints import Any
 from sampan.cli.output import TEMPLATE_STATUS, render, unescape
 from sampan.client.api import encode_filters
 from sampan.errors import InvalidArgument
+from sampan.lib.features import RECORDER
 from sampan.lib.jsontext import encode
 from sampan.lib.text.flags import Flag, Flags
 
@@ -101,7 +102,9 @@ def _to_go_struct(event: dict[str, Any]) -> object:
 
 def run_events(context: Context, flags: Flags, _arguments: list[str]) -> None:
     query = read_times(flags) + encode_filters(flags.filters())
-    query += [("who", "1")] if flags.on("who") else []
+    if flags.on("who"):
+        context.client.require(RECORDER, "events --who")
+        query.append(("who", "1"))
     format_text = flags.text("format")
     template = _parse_format(format_text)
     response = context.client.call("GET", "/events", query=query)

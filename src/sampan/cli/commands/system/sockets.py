@@ -6,6 +6,7 @@ from sampan.cli.each import for_each
 from sampan.cli.hints import Any
 from sampan.cli.output import Listing
 from sampan.client.exchange import quote
+from sampan.lib.features import RESTRICTED_SOCKETS
 from sampan.lib.text.flags import Flag, Flags
 
 _PATH = "/sampan/sockets"
@@ -20,17 +21,20 @@ _COLUMNS: dict[str, Any] = {
 def run_create(context: Context, flags: Flags, names: list[str]) -> None:
     if not flags.text("for"):
         raise Exit(1, "name the level: --for discover, watch or restart")
+    context.client.require(RESTRICTED_SOCKETS, "socket create")
     asked = {"Name": names[0], "Level": flags.text("for"), "Group": flags.text("group")}
     context.out(f"{context.client.post(_PATH, body=asked)['Path']}\n")
 
 
 def run_ls(context: Context, flags: Flags, _arguments: list[str]) -> None:
+    context.client.require(RESTRICTED_SOCKETS, "socket ls")
     format_text = "{{.Name}}" if flags.on("quiet") else flags.text("format")
     listing = Listing("*formatter.socketContext", _COLUMNS, tuple(_COLUMNS))
     context.out(listing.text(context.client.get(_PATH), format_text))
 
 
 def run_rm(context: Context, _flags: Flags, names: list[str]) -> int:
+    context.client.require(RESTRICTED_SOCKETS, "socket rm")
     return for_each(context, names, lambda name: context.client.delete(f"{_PATH}/{quote(name)}"))
 
 

@@ -6,6 +6,7 @@ from sampan.cli.hints import Any
 from sampan.cli.human import format_age, parse_seconds
 from sampan.cli.output import Listing
 from sampan.errors import SampanError
+from sampan.lib.features import TRASH_REPLACE
 from sampan.lib.text.flags import Flag, Flags
 from sampan.lib.units import human_size
 
@@ -36,6 +37,8 @@ def run_undo(context: Context, _flags: Flags, _arguments: list[str]) -> None:
 
 
 def run_trash_restore(context: Context, flags: Flags, names: list[str]) -> None:
+    if flags.on("replace"):
+        context.client.require(TRASH_REPLACE, "trash restore --replace")
     query = [*(("name", name) for name in names), ("as", flags.text("as"))]
     query.append(("replace", "1" if flags.on("replace") else "0"))
     _print_restored(context, ask_engine(context, "/trash/restore", query))

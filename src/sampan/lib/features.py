@@ -1,0 +1,45 @@
+"""The features of an engine beyond Docker's API, for which a client asks before it begins.
+
+An engine ignores the fields and parameters that it doesn't know, so a newer client's command could
+do something else there. Each response therefore lists the engine's features in a header, and the
+command calls `Client.require` first. A new route, field, parameter or guarding label gets a new
+name here. A released name keeps its meaning.
+"""
+
+HEADER = "Sampan-Features"
+
+ROLLING_UPDATES = "rolling-updates"  # with a project's history
+AUTO_UPDATES = "auto-updates"
+BACKUPS = "backups"
+BACKUP_CHOICES = "backup-choices"  # include, exclude, max-dump, plans; projects and paths restored
+DATA_ROLLBACK = "data-rollback"  # snapshots that belong to a change, and the way back to them
+DOMAINS = "domains"
+RECORDER = "recorder"
+RESTRICTED_SOCKETS = "restricted-sockets"
+TRASH_REPLACE = "trash-replace"
+
+_OF_0_1 = (ROLLING_UPDATES, AUTO_UPDATES, BACKUPS)
+_OF_0_2 = (
+    *_OF_0_1,
+    BACKUP_CHOICES,
+    DATA_ROLLBACK,
+    DOMAINS,
+    RECORDER,
+    RESTRICTED_SOCKETS,
+    TRASH_REPLACE,
+)
+# The releases that send no such header, by their `Server` header.
+_EARLIER = {
+    "Docker/29.10.1+sampan0.1.0 (linux)": _OF_0_1,
+    "Docker/29.10.1+sampan0-2-0 (linux)": _OF_0_2,
+}
+
+FEATURES = (*_OF_0_2,)  # of this engine
+
+
+def read_features(headers: dict[str, str]) -> frozenset[str]:
+    """Return the features of the engine that sent these headers, whose names are in lower case."""
+    listed = headers.get(HEADER.lower())
+    if listed is None:
+        return frozenset(_EARLIER.get(headers.get("server", ""), ()))
+    return frozenset(listed.split(","))
