@@ -30,6 +30,8 @@ from sampan.compose.plan.observe import ObservedContainer, ObservedProject
 from sampan.errors import SampanError
 from sampan.lib.records import LightRecord
 
+STARTING = frozenset({ActionKind.START, ActionKind.REPLACE, ActionKind.RESTART})
+
 
 class ApplyOptions(LightRecord, frozen=True, kw_only=True):
     """Options of a plan's execution.
@@ -100,6 +102,22 @@ class Apply:
                 raise
             if self._failed_update:
                 raise self._failed_update
+            self._check_started_dependencies(plan)
+
+    def _check_started_dependencies(self, plan: ProjectPlan) -> None:
+        """Wait for the dependencies that the plan has started below services that ran on."""
+        started = {action.key for action in plan.actions if action.kind in STARTING}
+        members = self.containers.members()
+        checks = []
+        for name, service in self._project.services.items():
+            wanted = {
+                other: how
+                for other, how in service.depends_on.items()
+                if other in started and is_waited_for(how)
+            }
+            if wanted and name in members and name not in started:
+                checks.append(partial(self._waiting.dependencies, name, wanted, members))
+        gather(checks)
 
     def check_new(self, *, rolling: bool) -> None:
         """Wait until the rolled services' containers that were merely started are ready."""
@@ -149,8 +167,7 @@ class Apply:
 
     def _add_waits(self, plan: ProjectPlan, steps: list[ParallelStep]) -> list[ParallelStep]:
         """Return the steps with a service's dependencies and hooks awaited before its starts."""
-        kinds = {ActionKind.START, ActionKind.REPLACE, ActionKind.RESTART}
-        starts = {action.id: action.key for action in plan.actions if action.kind in kinds}
+        starts = {action.id: action.key for action in plan.actions if action.kind in STARTING}
         rolled = {action.key for action in plan.actions if action.kind is ActionKind.REPLACE}
         waits: dict[str, ParallelStep] = {}
         found = []
