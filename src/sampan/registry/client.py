@@ -7,7 +7,7 @@ none answered. What a host wants (its challenges) is asked at `/v2/` and remembe
 minutes; when that leads nowhere it is asked again.
 
     401               one fresh token, with the scopes that it demands; then the answer stands
-    401 elsewhere     after a redirect to another registry: one anonymous token of that one
+    401 elsewhere     after a redirect or link to another registry: one anonymous token of that
     408, 429, 5xx,    tried again (failures.py) up to `max_attempts`, while the body can be sent
     broken off        again (`retry=False` otherwise)
 """
@@ -304,25 +304,29 @@ class Repository:
 
     async def _send(self, stack: AsyncExitStack, exchange: "_Exchange") -> aiohttp.ClientResponse:
         """Send the request with authorization, and once more with a fresh token after a 401."""
-        url, scopes = self.url(exchange.path), (*self._scopes, *exchange.scopes)
-        if not self._is_own_url(url):
-            return await self._send_once(stack, exchange, url, None)
+        url = self.url(exchange.path)
+        scopes = (*self._scopes, *exchange.scopes)
+        is_own = self._is_own_url(url)
         authorize = partial(self._registries.authorizer.header, request=(exchange.method, url))
-        value = await authorize(self._challenges, scopes=scopes, credentials=self._credentials)
+        value = None
+        if is_own:
+            value = await authorize(self._challenges, scopes=scopes, credentials=self._credentials)
         response = await self._send_once(stack, exchange, url, value)
         if response.status != 401:
             return response
         found = read_challenges(response)
-        is_own = is_same_origin(response.url, URL(url))
+        is_own = is_own and is_same_origin(response.url, URL(url))
         offered = (found or self._challenges) if is_own else found
-        if not any(one.scheme == "bearer" for one in offered) and (value or not is_own):
+        has_bearer = any(challenge.scheme == "bearer" for challenge in offered)
+        if not has_bearer and (value or not is_own):
             return response  # the same name and password again won't help
         response.release()
         if not is_own:
             scopes = add_demanded_scopes((), found) or scopes
             value = await authorize(found, scopes=scopes, credentials=ANONYMOUS)
             return await self._send_once(stack, exchange, str(response.url), value)
-        self._challenges, scopes = offered, add_demanded_scopes(scopes, found)
+        self._challenges = offered
+        scopes = add_demanded_scopes(scopes, found)
         value = await authorize(offered, scopes=scopes, credentials=self._credentials, fresh=True)
         response = await self._send_once(stack, exchange, url, value)
         if response.ok and not exchange.scopes:

@@ -43,7 +43,6 @@ class RegistrySettings(Struct, frozen=True):
     max_downloads: int = 3  # layers of one pull at once, dockerd's default
     max_uploads: int = 5
     max_attempts: int = 5  # of one request or blob, dockerd's default for downloads
-    user_agent: str = "sampan"
     proxies: Proxies = field(default_factory=Proxies)
 
 

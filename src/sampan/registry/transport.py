@@ -25,6 +25,7 @@ from sampan.lib.tls import client_context
 from sampan.lib.web.bodies import AS_STORED, open_session, read_chunks
 from sampan.lib.web.download import REDIRECT_STATUSES, REDIRECTS, is_same_origin, parse_url
 from sampan.lib.web.proxies import split_port
+from sampan.registry.agent import format_agent
 from sampan.registry.failures import ErrorAnswer, ErrorItem, unreachable
 from sampan.registry.settings import LOOPBACK, RegistrySettings, is_insecure, is_within
 
@@ -156,7 +157,7 @@ class Transport:
         The certificates of `registry`, or else of the URL's host, also count at other hosts.
         """
         async with AsyncExitStack() as stack:
-            own = AS_STORED if method == "HEAD" else {}
+            own = {"User-Agent": format_agent(), **(AS_STORED if method == "HEAD" else {})}
             registry = registry or urlsplit(url).netloc
             sending = _Sending(method, {**own, **(headers or {})}, body, answer_s, registry)
             yield await self._follow(stack, url, sending)
@@ -231,8 +232,7 @@ class Transport:
             self._connector = aiohttp.TCPConnector(
                 limit=0, limit_per_host=CONNECTIONS, resolver=self._resolver
             )
-            agent = {"User-Agent": self.settings.user_agent}
-            self._session = open_session(self._connector, headers=agent)
+            self._session = open_session(self._connector)
         return self._session
 
     def _choose_tls(self, url: URL, proxy: str | None, registry: str) -> ssl.SSLContext | bool:

@@ -27,6 +27,7 @@ from sampan.engine.sockets.listening import SocketAccess
 from sampan.errors import SampanError, Unavailable
 from sampan.lib import features
 from sampan.lib.spans import span
+from sampan.registry.agent import asking_for
 from sampan.server.call import BODY_LIMIT_BYTES, EngineCall
 from sampan.server.connection import ClientConnection, Hangups, NoResponse
 from sampan.server.errors import PageNotFound, convert_error, find_status, make_error_response
@@ -190,6 +191,7 @@ class ApiServer:
             with (
                 span(f"{request.method} {request.rel_url.raw_path}"),
                 serving(connection.find_cause),
+                asking_for(request.headers.get("User-Agent", "")),
             ):
                 response = await self._answer(request)
         except ConnectionError:

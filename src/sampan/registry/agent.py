@@ -1,0 +1,40 @@
+"""The User-Agent of requests to registries: the engine, and the client that has asked for them.
+
+It has dockerd's form. Gateways redirect such agents to the real registry and relay all others,
+which then share the gateway's limit of pulls.
+"""
+
+import re
+from collections.abc import Iterator
+from contextlib import contextmanager
+from contextvars import ContextVar
+
+from sampan.wire.versions import REPORTED_VERSION
+
+ENGINE_AGENT = f"docker/{REPORTED_VERSION} os/linux"
+_LONGEST_CLIENT = 256
+
+# The list is emptied when its call ends, as the tasks that a call spawns may live on.
+_clients: ContextVar[list[str] | None] = ContextVar("client_agent", default=None)
+
+
+@contextmanager
+def asking_for(client_agent: str) -> Iterator[None]:
+    """Name this client in the block's requests to registries."""
+    clients = [client_agent] if client_agent else []
+    token = _clients.set(clients)
+    try:
+        yield
+    finally:
+        _clients.reset(token)
+        clients.clear()
+
+
+def format_agent() -> str:
+    """Return the User-Agent for a request of the running task."""
+    clients = _clients.get()
+    if not clients:
+        return ENGINE_AGENT
+    printable = re.sub(r"[^ -~]", "?", clients[0][:_LONGEST_CLIENT])
+    escaped = re.sub(r"[();\\]", r"\\\g<0>", printable)
+    return f"{ENGINE_AGENT} UpstreamClient({escaped})"
