@@ -27,6 +27,7 @@ ALERTS = "org.sampan.alerts"
 SOCKET = "org.sampan.socket"
 SOCKET_LEVELS = ("discover", "watch", "restart")  # each includes those before it
 DOMAIN = "org.sampan.domain"
+DOMAIN_CHECK = "org.sampan.domain.check"
 TRASH = "org.sampan.trash"
 BACKUP = "org.sampan.backup"
 BACKUP_DUMP = "org.sampan.backup.dump"
@@ -68,6 +69,12 @@ def _tidy_window(text: str) -> str:
 
 def _check_pattern(text: str) -> str:
     if len(text) < 3 or not text[0] == text[-1] == "/":
+        raise ValueError(text)
+    return text
+
+
+def _check_path(text: str) -> str:
+    if not (text.startswith("/") and text.isprintable() and " " not in text):
         raise ValueError(text)
     return text
 
@@ -117,6 +124,7 @@ KNOWN: Mapping[str, KnownLabel] = {
     ALERTS: KnownLabel((CONTAINER, TASK, SERVICE), SWITCH),
     SOCKET: KnownLabel((CONTAINER, TASK), SOCKET_LEVELS, restricts=True),
     DOMAIN: KnownLabel((CONTAINER,), (), tidy_domains, DOMAIN_FORM, is_strict=True),
+    DOMAIN_CHECK: KnownLabel((CONTAINER,), ("false",), _check_path, "a path such as /healthz"),
     TRASH: KnownLabel((CONTAINER, VOLUME, NETWORK), SWITCH),
     BACKUP: KnownLabel((CONTAINER, VOLUME), SWITCH),
     BACKUP_DUMP: KnownLabel(
