@@ -56,16 +56,26 @@ class Server(Engine):
         self.ending.enter_context(holder)
         assert holder.stdout.readline()
         self.entering = ["nsenter", "--target", str(holder.pid), "--mount", "--net"]
-        self.program = write_script(
-            self.home / "sampan",
-            f'PATH={PATH} exec {shlex.join([*self.entering, *self.command])} "$@"',
-        )
+        self._write_program()
         (self.home / "changes").mkdir()
         self.shell(_PREPARATION.format(changes=self.home / "changes", firewalls=FIREWALLS))
         self.root = Path(f"/proc/{holder.pid}/root")
         (self.home / "netns").symlink_to(f"/proc/{holder.pid}/ns/net")
         self.place = Place(self.home / "netns")
         self.visitor = Outside(self.place, 77)
+
+    def _write_program(self):
+        self.program = write_script(
+            self.home / "sampan",
+            f'PATH={PATH} exec {shlex.join([*self.entering, *self.command])} "$@"',
+        )
+
+    def change_command(self, command):
+        """Restart the daemon as another program, as an upgrade does."""
+        self.stop()
+        self.command = command
+        self._write_program()
+        self.start()
 
     def destroy(self):
         self.shut()

@@ -203,6 +203,7 @@ class Firewall:
             rule.target
             for rule in (self._ports.values() if trusting else ())
             if any(ip_address(rule.target_ip) in subnet for subnet in trusting)
+            and not ip_address(rule.host_ip).is_loopback
         }
 
     def _render_target_changes(self, before: set[tuple[str, str, int]]) -> list[str]:

@@ -7,12 +7,17 @@
     set trusted   { interface . bridge }   from here published ports answer at their containers too,
     set direct    { addr . proto . port }  which are these
     set links     { addr . addr . proto . port }   open between containers that are closed otherwise
-    guard        raw prerouting   containers never reach the host's loopback (route_localnet!)
+    guard        raw prerouting   containers neither reach nor pose as loopback (route_localnet!)
     prerouting, output            to local addresses: addrports, then ports
     postrouting                   loopback clients, hairpin, the way out: masquerade
-    forward                       from internal bridges, between others, unpublished ports: drop
+    forward                       other machines' packets for loopback, from internal bridges,
+                                  between others, unpublished ports: drop
 
 A `gated` table also has the rules of `admission`.
+
+A neighbour may route 127.0.0.0/8 to the host, and its packets are translated before the kernel
+would refuse them. The host's own clients never pass `forward`, so these connections are dropped
+there, also those that are open already. WSL's `loopback0` brings the clients of the same machine.
 
 The kernel has no counterpart of route_localnet for IPv6: answers that are translated back to ::1
 are dropped. So ::1 is left alone here, and so are link-local addresses, which no router forwards:
@@ -45,6 +50,7 @@ table {ip} {table} {{
   chain guard {{
     type filter hook prerouting priority raw; policy accept;
     iifname @bridges {ip} daddr {loopback} drop
+    iifname @bridges {ip} saddr {loopback} drop
   }}
   chain publish {{{untranslated}
     dnat {ip} to {ip} daddr . meta l4proto . th dport map @addrports
@@ -68,6 +74,7 @@ table {ip} {table} {{
   }}
   chain forward {{
     type filter hook forward priority filter; policy accept;
+    oifname @bridges iifname != "loopback0" ct original {ip} daddr {loopback} drop
     ct state established,related accept
     iifname . oifname @intra accept
     iifname @internal drop
