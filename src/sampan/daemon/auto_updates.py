@@ -10,7 +10,6 @@ from sampan.daemon.containers import ContainerWiring
 from sampan.daemon.core import Core
 from sampan.daemon.images import ImageWiring
 from sampan.daemon.listeners import open_tcp
-from sampan.engine.auto_updates.kept_tags import KeptTags
 from sampan.engine.containers.create.validate import parse_container_mode
 from sampan.engine.containers.record import Container
 from sampan.engine.definitions.model import UpdateDocuments
@@ -18,6 +17,7 @@ from sampan.engine.events import EngineEvent
 from sampan.engine.updates.data_rollback import DataRollback
 from sampan.errors import InvalidArgument, SampanError
 from sampan.lib.log import fields
+from sampan.oci.reference import Reference
 from sampan.registry.client import Registries
 from sampan.server.call import EngineCall
 from sampan.server.routes import EngineRoute
@@ -44,23 +44,19 @@ class UpdateWiring:
         self._core, self._containers = core, containers
         self._images, self._registries = images, registries
         self._hooks = core.storage.documents("update-hook")
-        self._kept = KeptTags(
-            **core.shared,
-            documents=core.storage.documents("update-tags"),
-            images=core.storage.images,
-            pull=lambda name: self._ensure_updater().checker.pull_named(name),  # noqa: PLW0108 - late
-        )
         self._reconnector: Reconnector | None = None
         self._updater: ImageUpdater | None = None
 
     async def start(self) -> None:
         """Watch the containers from now on, and listen for the webhook if there is one."""
-        await self._kept.load()
-        self._containers.lifecycle.creator.choose_image = self._kept.choose_image
-        for container in self._core.containers.list():
+        for container in self._core.containers.list_all():
             self._load_parts(container)
         self._core.events.observers.append(self._observe)
         await self._serve_hook()
+
+    async def pull(self, name: Reference) -> None:
+        """Pull an image with the engine's own logins."""
+        await self._ensure_updater().checker.pull_named(name)
 
     async def export(self) -> UpdateDocuments:
         found = {
@@ -98,7 +94,7 @@ class UpdateWiring:
             self._reconnector.wake()
 
     def _load_parts(self, container: Container) -> None:
-        self._kept.follow(container)
+        self._containers.kept_tags.follow(container)
         if container.request is not None:
             self._ensure_updater().note_created(container)
         if self._reconnector is None and parse_container_mode(container.host.NetworkMode):

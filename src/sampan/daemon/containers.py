@@ -1,6 +1,7 @@
 """The wiring of containers, from create to remove, and of their execs and routes."""
 
 import socket
+from collections.abc import Awaitable, Callable
 from functools import cached_property
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -11,10 +12,12 @@ from sampan.daemon.configuration.config import DaemonConfig
 from sampan.daemon.core import Core
 from sampan.daemon.listeners import list_own_sockets
 from sampan.daemon.mechanisms import Mechanisms, make_name_settings
+from sampan.engine.auto_updates.kept_tags import KeptTags
 from sampan.engine.containers.create.create import Creator
 from sampan.engine.containers.create.host_binds import HostBinds
 from sampan.engine.containers.create.image_mounts import ImageMounts
 from sampan.engine.containers.create.resolve import SHM_SIZE_BYTES, Defaults
+from sampan.engine.containers.features import Features
 from sampan.engine.containers.io.attach import ContainerAttacher
 from sampan.engine.containers.io.attach_hub import AttachHub
 from sampan.engine.containers.io.execs import Execs
@@ -49,12 +52,15 @@ from sampan.engine.containers.views.inspect import Inspector
 from sampan.engine.containers.views.listing import Lister
 from sampan.engine.containers.views.stats import Stats
 from sampan.engine.containers.views.top import Top
+from sampan.engine.domains.targets import DomainTargets
 from sampan.engine.sockets.container_sockets import ContainerSockets
 from sampan.engine.sockets.listening import SocketListeners
+from sampan.engine.trash.keeper import TrashKeeper
 from sampan.errors import InvalidArgument
 from sampan.lib.ids import ContainerId
 from sampan.lib.text.textfile import decode_text
 from sampan.logs.journal import JournalReader
+from sampan.oci.reference import Reference
 from sampan.runtime.additions import SpecAdditions
 from sampan.runtime.spec.seccomp import check_profile
 from sampan.runtime.spec.spec_builder import load_defaults as runtime_defaults
@@ -86,24 +92,32 @@ class ContainerVerbs(Struct, frozen=True):
 class ContainerWiring:
     """The verbs on containers, made in the order in which they need each other."""
 
-    def __init__(self, core: Core, parts: Mechanisms) -> None:
+    def __init__(
+        self, core: Core, parts: Mechanisms, pull: Callable[[Reference], Awaitable[None]]
+    ) -> None:
+        """`pull` fetches an image with the engine's own logins."""
         self._core, self._parts, self._shared = core, parts, core.shared
         self._hub = AttachHub()
         self._execs = Execs(**self._shared, facts=parts.facts)
-        self.health = HealthChecks(**self._shared, execs=self._execs)
+        self.health = HealthChecks(
+            **self._shared, execs=self._execs, get_reactions=lambda: self.stopper
+        )
         self._updater = Updater(**self._shared, layout=parts.layout, facts=parts.facts)
+        self._features = self._make_features(pull)
         self._make_resources()
         self._make_lifecycle()
-        self.health.reactions = self.stopper
         self._inspector = Inspector(
             **self._shared,
             rootfs=self.rootfs,
             images=core.storage.images,
             exec_ids=self._execs.ids_of,
             apparmor_supported=parts.facts.apparmor,
+            features=self._features,
         )
         sizes = self._inspector.sizes
-        self.lister = Lister(**self._shared, images=core.storage.images, sizes=sizes)
+        self.lister = Lister(
+            **self._shared, images=core.storage.images, sizes=sizes, features=self._features
+        )
         self.connections = Connections(
             **self._shared,
             service=parts.network,
@@ -136,7 +150,7 @@ class ContainerWiring:
             data=data,
             definitions=self.definitions,
         )
-        watch = ReadinessWatch(**shared, probes=self.health, data=data)
+        watch = ReadinessWatch(**shared, probes=self.health, data=data, features=self._features)
         undoer = UpdateUndo(
             **shared,
             stopper=verbs.stopper,
@@ -160,8 +174,9 @@ class ContainerWiring:
 
     async def restore(self) -> None:
         """Take over an earlier daemon's containers, and settle its replacements."""
+        await self.kept_tags.load()
         await self.restorer.restore()
-        if any(one.succession for one in self._core.containers.list()):
+        if self._core.containers.list_halves():
             await self.replacer.recover()
 
     @cached_property
@@ -174,6 +189,25 @@ class ContainerWiring:
         """Take over the reloaded defaults of containers."""
         self.lifecycle.creator.defaults = _read_defaults(config, self._parts)
         self.stopper.timeout_s = config.default_stop_timeout
+
+    def _make_features(self, pull: Callable[[Reference], Awaitable[None]]) -> Features:
+        """Make the features that take part in creations and runs, in the order of their turns."""
+        core = self._core
+        listeners = SocketListeners(
+            exec_root=core.instance.exec_root,
+            full=list_own_sockets(core.config.hosts),
+            background=core.background,
+        )
+        self.sockets = ContainerSockets(
+            **self._shared, listeners=listeners, remapping=self._parts.remapping
+        )
+        self.kept_tags = KeptTags(
+            **self._shared,
+            documents=core.storage.documents("update-tags"),
+            images=core.storage.images,
+            pull=pull,
+        )
+        return self.kept_tags, self.sockets, DomainTargets(**self._shared)
 
     def _make_resources(self) -> None:
         """Make the providers of a container's mounts, network and files."""
@@ -194,13 +228,9 @@ class ContainerWiring:
             leases=core.storage.leases,
             remapping=remapping,
         )
-        self._networking = Networking(**self._shared, service=parts.network, remapping=remapping)
-        listeners = SocketListeners(
-            exec_root=core.instance.exec_root,
-            full=list_own_sockets(core.config.hosts),
-            background=core.background,
+        self._networking = Networking(
+            **self._shared, service=parts.network, remapping=remapping, features=self._features
         )
-        self.sockets = ContainerSockets(**self._shared, listeners=listeners, remapping=remapping)
         self._etc_files = EtcFiles(paths=core.paths, names=make_name_settings(core.config))
 
     def _is_shifted(self, identifier: ContainerId) -> bool:
@@ -218,12 +248,13 @@ class ContainerWiring:
             volumes=VolumeMounts(**shared, store=parts.volume_store),
             networking=self._networking,
             shm=SharedMemory(**shared, remapping=parts.remapping),
-            sockets=self.sockets,
+            features=self._features,
             tasks=parts.tasks,
             task_files=TaskFiles(paths=core.paths, runtimes=parts.runtimes),
         )
+        keeper = TrashKeeper(**shared, trash=core.trash, volumes=parts.volumes)
         eraser = Eraser(
-            **shared, hub=self._hub, rootfs=rootfs, volumes=parts.volumes, trash=core.trash
+            **shared, hub=self._hub, rootfs=rootfs, volumes=parts.volumes, keeper=keeper
         )
         logs = LogReading(**shared, journal=JournalReader())
         exits = ExitHandler(
@@ -306,7 +337,7 @@ class ContainerWiring:
                 exec_root=core.instance.exec_root,
                 socket=next(iter(self.sockets.listeners.full), None),
             ),
-            sockets=self.sockets,
+            features=self._features,
             facts=parts.facts,
             runtimes=parts.runtimes,
             defaults=_read_defaults(core.config, parts),

@@ -99,10 +99,7 @@ async def make_late_parts(
     advise_on_firewall(core)
     domains = DomainWiring(core)
     recorder = _start_recorder(core, parts, containers, coverage)
-    networks = LocalNetworks(
-        service=parts.network, containers=core.containers, events=core.events, trash=core.trash
-    )
-    networks.is_in_swarm = swarm.has_network
+    networks = _make_networks(core, parts, swarm)
     definitions = DefinitionService(
         containers=containers.definitions,
         volumes=parts.volumes,
@@ -136,6 +133,16 @@ async def make_late_parts(
         *make_refusals(),
     ]
     return LateEngineParts(images, registries, backups, updates, domains, recorder, routes)
+
+
+def _make_networks(core: Core, parts: Mechanisms, swarm: SwarmSeat) -> LocalNetworks:
+    return LocalNetworks(
+        service=parts.network,
+        containers=core.containers,
+        events=core.events,
+        trash=core.trash,
+        is_in_swarm=swarm.has_network,
+    )
 
 
 def _start_recorder(
@@ -204,7 +211,9 @@ async def _start_trash(
         volumes=parts.volumes,
         networks=networks,
         list_all_networks=swarm.networks(networks).list,
-        namesakes=Namesakes(**core.shared, volumes=parts.volumes, remover=remover),
+        namesakes=Namesakes(
+            **core.shared, trash=core.trash, volumes=parts.volumes, remover=remover
+        ),
         sweeper=images.sweeper,
         scrub=core.storage.database.scrub,
     )

@@ -99,7 +99,7 @@ async def start_mechanisms(core: Core, stack: AsyncExitStack) -> Mechanisms:
 
 async def _close_network(network: NodeNetworking, layout: CgroupLayout, core: Core) -> None:
     """Close networking; remove bridges, rules and the cgroup unless containers still run."""
-    running = any(container.state.running for container in core.containers.list())
+    running = any(container.state.running for container in core.containers.list_all())
     await network.close(remove=not running)
     if not running:
         await core.workers.run(_remove_group, layout, core.instance.cgroup_parent)

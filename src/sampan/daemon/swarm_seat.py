@@ -15,7 +15,6 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from sampan.daemon.network_scope import is_for_swarm
-from sampan.engine.info import SystemInfo
 from sampan.errors import SampanError, Unavailable
 from sampan.lib import provenance
 from sampan.lib.concurrency.workers import Workers
@@ -37,9 +36,7 @@ class DaemonUpgraded(Unavailable):
 
 
 class SwarmSeat:
-    """Implements the backends of the swarm's routers; `system` is set before the start."""
-
-    system: SystemInfo
+    """Implements the backends of the swarm's routers."""
 
     def __init__(self, folder: Path, workers: Workers, make: "Callable[[], SwarmWiring]") -> None:
         """`make` loads what it needs and may block. `folder` is there while this is a member."""
@@ -70,7 +67,7 @@ class SwarmSeat:
                 if provenance.read_stamp() != self._program:
                     raise DaemonUpgraded
                 swarming = await self._workers.run(self._make)
-                await swarming.start(self.system)
+                await swarming.start()
                 self._taken = swarming
             return self._taken
 

@@ -39,7 +39,12 @@ class SwarmWiring:
     """All parts of this node's swarm; swarm_seat.py creates it on first use."""
 
     def __init__(
-        self, core: Core, parts: Mechanisms, images: ImageWiring, containers: ContainerWiring
+        self,
+        core: Core,
+        parts: Mechanisms,
+        images: ImageWiring,
+        containers: ContainerWiring,
+        system: SystemInfo,
     ) -> None:
         instance, userns = core.instance, parts.remapping.userns
         files = NodeFiles(instance.data_root / "swarm", instance.exec_root / "swarm")
@@ -68,7 +73,7 @@ class SwarmWiring:
             moving=self.moving,
             workers=core.workers,
         )
-        self._work = SwarmWork(engine, files.worker, core.config.swarm_etcd)
+        self._work = SwarmWork(engine, files.worker, core.config.swarm_etcd, system)
         self._node = SwarmNode(
             files,
             self._work.duties,
@@ -78,9 +83,8 @@ class SwarmWiring:
         )
         self.api = SwarmApi(self._node, logs=self._work, random_name=self._make_service_name)
 
-    async def start(self, system: SystemInfo) -> None:
-        """Resume this node's membership, if any. `system` describes the engine to managers."""
-        self._work.system = system
+    async def start(self) -> None:
+        """Resume this node's membership, if any."""
         await self._node.start()
 
     async def close(self) -> None:

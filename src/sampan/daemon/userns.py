@@ -61,7 +61,7 @@ async def start_remapping(core: Core, runtimes: Runtimes, stack: AsyncExitStack)
     await core.workers.run(partial(_mount_view, core, userns, view))
     log.info(fields("containers remapped", uid=ids.root[0], gid=ids.root[1]))
     remapping = Remapping(userns, await core.workers.run(find_flat, runtimes))
-    for container in remapping.find_unfit(core.containers.list()):
+    for container in remapping.find_unfit(core.containers.list_all()):
         why = find_conflict(container.host)
         log.warning(fields("container stays the host's root", name=container.name, why=why))
     return remapping

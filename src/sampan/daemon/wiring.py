@@ -41,6 +41,7 @@ from sampan.lib.concurrency.workers import Workers
 from sampan.lib.log import fields
 from sampan.linux.heap import give_back_memory
 from sampan.logs import drivers as log_drivers
+from sampan.oci.reference import Reference
 from sampan.runtime import subids
 from sampan.runtime.runtimes import read_version
 from sampan.runtime.spec.supported_limits import list_lacks
@@ -75,6 +76,7 @@ class Daemon:
         self._stack = AsyncExitStack()
         self._rest: LateEngineParts | None = None
         self._archive: asyncio.Future[EventArchive] = asyncio.Future()
+        self._is_complete = asyncio.Event()
 
     async def __aenter__(self) -> Self:
         async with AsyncExitStack() as stack:
@@ -109,7 +111,7 @@ class Daemon:
         parts = await start_mechanisms(core, stack)
         stack.push_async_callback(core.background.aclose)
 
-        containers = ContainerWiring(core, parts)
+        containers = ContainerWiring(core, parts, self._pull)
         host_sockets = await open_sockets(core, containers.sockets)
         await containers.restore()
         self._core, self._parts, self._containers = core, parts, containers
@@ -125,7 +127,6 @@ class Daemon:
             swarm=self._swarm.standing,
             listeners=lambda: core.events.listeners,
         )
-        self._swarm.system = self._system
         core.background.spawn(collect_garbage(core.collector, workers), what="garbage collection")
         core.background.spawn(give_back_memory(workers), what="giving memory back")
         metrics = await self._start_metrics(containers, stack)
@@ -141,6 +142,7 @@ class Daemon:
             more_follow=True,
             experimental=config.experimental,
             observe=metrics.observe if metrics else None,
+            ensure_room=self._ensure_room,
         )
         stack.push_async_callback(self.server.close)
         serve_sockets(core, containers.sockets, self.server)
@@ -162,8 +164,19 @@ class Daemon:
         self._rest.reconfigure(self._config)  # it may have been reloaded meanwhile
         await self._rest.backups.start(self.server.listen)
         await self._swarm.start()
-        self.server.ensure_room = self._rest.images.sweeper.ensure_room
         self.server.add(self._rest.routes)
+        self._is_complete.set()
+
+    async def _pull(self, name: Reference) -> None:
+        """Pull an image, once the late parts are there."""
+        await self._is_complete.wait()
+        assert self._rest is not None
+        await self._rest.updates.pull(name)
+
+    async def _ensure_room(self) -> None:
+        """Let the trash make room on the disk, if the late parts are there."""
+        if self._rest is not None:
+            await self._rest.images.sweeper.ensure_room()
 
     async def _stop_containers(self) -> None:
         """Stop the containers, unless `live-restore` is on and the machine stays up."""
@@ -186,7 +199,9 @@ class Daemon:
         from sampan.daemon.swarm_wiring import SwarmWiring  # swarm_seat.py says when
 
         assert self._rest is not None  # what asks for a swarm is part of it
-        return SwarmWiring(self._core, self._parts, self._rest.images, self._containers)
+        return SwarmWiring(
+            self._core, self._parts, self._rest.images, self._containers, self._system
+        )
 
     async def _start_metrics(
         self, containers: ContainerWiring, stack: AsyncExitStack

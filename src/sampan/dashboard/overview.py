@@ -9,6 +9,7 @@ from itertools import chain
 from sampan.dashboard.disk import DiskMeter
 from sampan.dashboard.engine import EngineReader, attempt
 from sampan.dashboard.rows import make_row
+from sampan.engine.containers.kinds import TRIAL_NAME
 from sampan.errors import SampanError
 from sampan.wire.recorder.records import EngineStatus, LoadPoint, LoadReport
 from sampan.wire.recorder.subjects import SubjectView
@@ -19,7 +20,7 @@ _PAGE_ROWS = 60
 _FEW_SUBJECTS = 100  # more get coarser charts, which the engine sums up from hours
 _YOUNG_S = 2 * 3600  # a shorter history is drawn over an hour
 _ORDERS = {"processor": "Cpu", "memory": "Memory"}
-_NO_SERVICE = re.compile(r"[^/]* [^/]*|sampan-restore-test-.*")  # "the backup", and its copies
+_NO_SERVICE = re.compile(f"[^/]* [^/]*|{TRIAL_NAME}-.*")  # "the backup", and its copies
 
 
 async def show_overview(

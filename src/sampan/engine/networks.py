@@ -102,10 +102,9 @@ class LocalNetworks(Collaborator, kw_only=True):
     async def remove(self, text: str) -> None:
         """Remove a network. Raises Denied if it is predefined or has endpoints."""
         network = await self.service.get(text)
-        for one in self.containers.list():
-            if one.succession and network.id in _list_network_ids(one):
-                name = one.succession.name
-                raise Denied(f"network {network.name} is in use by the update of {name}")
+        for half in self.containers.list_halves():
+            if network.id in _list_network_ids(half):
+                raise Denied(f"network {network.name} is in use by the update of {half.known_name}")
         async with self._keeping([network]):
             await self.service.remove(network.id)
         if not network.config_only:
@@ -149,7 +148,8 @@ class LocalNetworks(Collaborator, kw_only=True):
             raise InvalidFilter("until", until[0]) from error
         networks = await self.service.list()
         # These may be between two runs, and so without an endpoint.
-        returning = [one for one in self.containers.list() if one.succession or one.state.running]
+        returning = [container for container in self.containers.list() if container.state.running]
+        returning += self.containers.list_halves()
         needed = {identifier for one in returning for identifier in _list_network_ids(one)}
         return [
             network

@@ -7,7 +7,6 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from sampan.engine.containers.record import Container
-from sampan.lib.labels import BACKUP_TRIAL, COMPOSE
 from sampan.lib.text.latepattern import compile_late
 from sampan.wire.recorder.commands import join_command
 from sampan.wire.recorder.records import RecordedFact
@@ -30,8 +29,6 @@ FAULTS = CRASHES | {MEMORY, UNHEALTHY, UPDATE_FAILED, SWARM_FAULT, FAILED}
 LOOP_CRASHES = 3
 RECOVERED = "recovered"  # the words of an `over` for a subject that runs
 
-JOB_LABEL = "com.docker.job.id"
-_SERVICE_LABEL = "com.docker.swarm.service.name"
 _PASSING_NAME = compile_late(r"^[0-9a-f]{12}_")  # as Compose names a replacement
 _SHOWN = {code: " " if code == 9 else None for code in (*range(32), *range(127, 160))}
 
@@ -75,20 +72,12 @@ def add_text(fact: RecordedFact) -> RecordedFact:
 
 def get_name(container: Container) -> str:
     """Return the name by which users know a container, also while an update changes it."""
-    name = container.succession.name if container.succession else container.name
-    return _PASSING_NAME.sub("", name)
+    return _PASSING_NAME.sub("", container.known_name)
 
 
 def find_subject(container: Container) -> str:
-    """Return the key of a container's history, which its replacements share."""
-    labels, name = container.own_labels, get_name(container)
-    if JOB_LABEL in labels:
-        return f"job {name.removeprefix('job-').rsplit('-', 2)[0]}"
-    project, service = labels.get(f"{COMPOSE}project"), labels.get(f"{COMPOSE}service")
-    is_apart = labels.get(f"{COMPOSE}oneoff") == "True" or BACKUP_TRIAL in labels
-    if project and service and not is_apart:
-        return clean(f"{project}/{service}")
-    return clean(labels.get(_SERVICE_LABEL, "")) or name
+    """Return the key of a container's history: its service, as one clean line."""
+    return clean(container.service)
 
 
 def make_command(verb: str, *names: str) -> str:

@@ -11,14 +11,15 @@ from contextlib import suppress
 from msgspec import Struct
 
 from sampan.engine.causes import HEALTH_CHECK, RESTART_POLICY, SHUTDOWN
+from sampan.engine.containers.kinds import JOB_RUN
 from sampan.engine.containers.record import HEALTH_UNHEALTHY, RETIRED, Container
 from sampan.engine.events import EngineEvent, EventNote, RunEnd
 from sampan.lib.ids import short
-from sampan.lib.labels import ALERTS, BACKUP_TRIAL
+from sampan.lib.labels import ALERTS
 from sampan.lib.units import NANOS
 from sampan.logs.jsonfile import JsonLogRecord
 from sampan.recorder import facts
-from sampan.recorder.facts import JOB_LABEL, clean, find_subject, make_command
+from sampan.recorder.facts import clean, find_subject, make_command
 from sampan.runtime.restart import decide_at_daemon_start
 from sampan.wire.recorder.records import RecordedFact
 from sampan.wire.recorder.wording import format_bytes, format_span
@@ -111,7 +112,7 @@ class Narrator:
             ContainerId=event.attributes.get("new", "") if is_update else container.id,
             Command=make_command("why", subject),
         )
-        if note.end and JOB_LABEL in container.own_labels:
+        if note.end and container.kind is JOB_RUN:
             self._job_ends[subject] = fact
         return FactEntry(
             fact, self._is_quiet(container, fact, note.end), note.end.lines if note.end else None
@@ -121,11 +122,10 @@ class Narrator:
         if fact.Kind == facts.STOPPED:  # by the engine, which doesn't make a problem go away
             sent = self._signals.get(container.id)
             return bool(container.succession or (sent and sent.cause.reason in _NO_WISH))
-        labels = container.own_labels
-        is_judged_elsewhere = JOB_LABEL in labels or BACKUP_TRIAL in labels or container.succession
-        is_passing = container.auto_remove or (end and end.is_attended)
-        return fact.Kind in facts.FAULTS and bool(
-            is_judged_elsewhere or is_passing or labels.get(ALERTS) == "false"
+        is_attended = end is not None and end.is_attended
+        is_silenced = container.own_labels.get(ALERTS) == "false"
+        return fact.Kind in facts.FAULTS and (
+            not container.kind.is_alerted or is_attended or is_silenced
         )
 
     def _tell_event(self, subject: str, container: Container, event: EngineEvent) -> _Told | None:
@@ -134,7 +134,7 @@ class Narrator:
             self._signals[container.id] = event
         elif action in {"start", "destroy"}:
             self._signals.pop(container.id, None)
-        if container.auto_remove or JOB_LABEL in container.own_labels:
+        if container.auto_remove or container.kind is JOB_RUN:
             return None
         if not event.number:
             return _tell_note(container, event)

@@ -11,8 +11,9 @@ from collections.abc import Collection, Mapping, Sequence
 
 from msgspec.structs import replace
 
+from sampan.engine.containers.kinds import TASK
 from sampan.engine.containers.record import HEALTH_HEALTHY, Container
-from sampan.lib.labels import HEALTH_ON_FAILURE, TASK_LABEL
+from sampan.lib.labels import HEALTH_ON_FAILURE
 from sampan.lib.units import NANOS
 from sampan.recorder import facts
 from sampan.recorder.facts import ENDINGS, Problem
@@ -120,7 +121,7 @@ class Problems:
             return problem.ending
         if members and all(_is_stopped(one, fault) for one in members):  # a killed daemon lost that
             return replace(ending, Kind=facts.STOPPED, What="was found stopped")
-        is_task = any(TASK_LABEL in one.own_labels for one in members)
+        is_task = any(one.kind is TASK for one in members)
         if swarm is None and (is_task or fault.Kind == facts.SWARM_FAULT):
             return replace(ending, What="was left to the swarm's leader", Detail=", another node")
         is_gone = is_task or not members
@@ -151,6 +152,4 @@ def _is_unwell(container: Container, since_s: float) -> bool:
     if state.running:
         return state.restarting or bool(state.health and state.health.status != HEALTH_HEALTHY)
     has_failed = state.exit_code and (state.error or state.finished_ns / NANOS >= since_s)
-    return (
-        bool(has_failed) and not state.manually_stopped and TASK_LABEL not in container.own_labels
-    )
+    return bool(has_failed) and not state.manually_stopped and container.kind is not TASK

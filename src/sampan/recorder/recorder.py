@@ -124,7 +124,7 @@ class Recorder(ContainerVerb, kw_only=True, dict=True):
     async def forget_logs(self, identifiers: Sequence[str] | None) -> None:
         """Delete the kept log lines of these containers, or of all that were removed."""
         await self.flush()
-        present = {one.id for one in self.registry.list()}
+        present = {one.id for one in self.registry.list_all()}
 
         def is_doomed(identifier: str) -> bool:
             return identifier not in present if identifiers is None else identifier in identifiers
@@ -148,7 +148,7 @@ class Recorder(ContainerVerb, kw_only=True, dict=True):
     async def _take_notes(self) -> None:
         if not self._is_restored:
             self._is_restored, failed = True, self.registry.found_failed
-            containers = [failed.pop(one.id, one) for one in self.registry.list()]
+            containers = [failed.pop(one.id, one) for one in self.registry.list_all()]
             self._catch_up(containers, await self.workers.run(self._restore, containers))
         notes = self.events.notes
         batch = [notes.popleft() for _ in range(len(notes))]
@@ -205,7 +205,7 @@ class Recorder(ContainerVerb, kw_only=True, dict=True):
 
     async def _look(self) -> list[RecordedFact]:
         """Measure load and disk, look at the swarm, and return the ends of problems."""
-        tasks, containers = self.live.tasks, self.registry.list()
+        tasks, containers = self.live.tasks, self.registry.list_all()
         runs = [(one, tasks[one.id].spec.cgroup_path) for one in containers if one.id in tasks]
         await self.workers.run(self._measure, runs, containers)
         await self.alerts.reread()
@@ -213,7 +213,7 @@ class Recorder(ContainerVerb, kw_only=True, dict=True):
         swarm = self.events.list_swarm_faults() if self.events.list_swarm_faults else None
         self._judge_swarm(swarm or {})
         held = self.watches.list_held()
-        return self.problems.review(self.registry.list(), swarm, time.monotonic(), held)
+        return self.problems.review(self.registry.list_all(), swarm, time.monotonic(), held)
 
     def _measure(self, runs: list[tuple[Container, str]], containers: Sequence[Container]) -> None:
         self.sampler.look(runs)

@@ -47,7 +47,7 @@ _OF_SOME = (
 async def report_status(recorder: Recorder, coverage: BackupCoverage) -> EngineStatus:
     """Return what is wrong now, and what deserves a look."""
     problems = [one.summarize() for one in recorder.problems.open.values()]
-    containers = [one for one in recorder.registry.list() if not one.succession]
+    containers = recorder.registry.list()
     running = sum(bool(one.state.pid) for one in containers)
     disk = await recorder.workers.run(measure_disk, recorder.paths.data_root)
     recent: list[RecordedFact] = []
@@ -152,7 +152,7 @@ async def report_load(
     values = first_s, slot_s, step_s, slots, *([json.dumps(subjects)] if subjects else [])
     statement = _POINTS.format(_OF_SOME if subjects else "")
     rows = await query(statement, *values)
-    members = facts.group_by_subject(one for one in recorder.registry.list() if not one.succession)
+    members = facts.group_by_subject(recorder.registry.list())
     found: dict[str, list[LoadPoint]] = {name: [] for name in subjects}
     for name, *point in rows:
         found.setdefault(name, []).append(LoadPoint(*point))

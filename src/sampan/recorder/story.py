@@ -17,7 +17,7 @@ from sampan.engine.containers.io.logs import LogReading
 from sampan.engine.containers.record import Container
 from sampan.engine.containers.views.parts import format_status
 from sampan.engine.trash.store import Trash
-from sampan.engine.updates.history import ProjectHistories, name_history
+from sampan.engine.updates.history import ProjectHistories
 from sampan.errors import InvalidArgument, NotFound, Unavailable
 from sampan.lib.go.gotime import now_ns
 from sampan.lib.ids import short
@@ -93,7 +93,7 @@ class Stories(Collaborator):
         is_open = problem and since_s <= problem.fault.Time <= end_s
         headline = problem.summarize() if problem and is_open else None
         story = await self.logs.workers.run(self._read_story, subject, headline, since_s, end_s)
-        members = [one for one in self.logs.registry.list() if find_subject(one) == subject]
+        members = [one for one in self.logs.registry.list_all() if find_subject(one) == subject]
         states = [format_status(one.state, now_ns()) for one in members if not one.succession]
         if " " not in subject:  # else it is a job, the backup or the like
             story = replace(story, Now=", ".join(states[:4]) or "no container on this machine")
@@ -161,7 +161,7 @@ class Stories(Collaborator):
         project, _, service = subject.rpartition("/")
         updates = [one for one in told if one.Kind in {facts.UPDATED, facts.UPDATE_FAILED}]
         if members and updates and _is_blamed(updates[-1], headline):
-            changes = self.histories.list_changes(name_history(members[0]))
+            changes = self.histories.list_changes(members[0].history_key)
             if changes and 0 <= updates[-1].Time - changes[-1].Time < 3600:  # so it is that update
                 words = ("compose -p", project, "rollback") if project else ("updates rollback",)
                 yield Advice("Undo the update", make_command(*words, service))

@@ -2,11 +2,11 @@
 
 from contextlib import suppress
 
+from sampan.engine.containers.kinds import JOB_RUN, TASK
 from sampan.engine.containers.record import Container
 from sampan.engine.domains.targets import list_domains, list_shown_ports
 from sampan.errors import Unavailable
-from sampan.lib.labels import TASK_LABEL
-from sampan.recorder.facts import JOB_LABEL, find_subject
+from sampan.recorder.facts import find_subject
 from sampan.recorder.narrator import read_version
 from sampan.recorder.recorder import Recorder
 from sampan.wire.recorder.subjects import SubjectContainer, SubjectView
@@ -25,10 +25,9 @@ async def list_subjects(recorder: Recorder) -> list[SubjectView]:
         query, most = recorder.journal.store.query, len(containers) + _MOST_GONE
         for name, first_s, last_s in await recorder.workers.run(query, _WITH_FACTS, most):
             found[name] = SubjectView(name, first_s, last_s, [])
-    updated = {one.succession.other for one in containers if one.succession}
+    updated = {half.part.other for half in recorder.registry.list_halves()}
     for one in containers:
-        is_run = TASK_LABEL in one.own_labels or JOB_LABEL in one.own_labels
-        if not one.succession and (one.state.running or not is_run):
+        if one.state.running or one.kind not in {TASK, JOB_RUN}:
             name = find_subject(one)
             members = found.setdefault(name, SubjectView(name, 0, 0, [])).Containers
             members.append(_describe(one, is_updated=one.id in updated))

@@ -116,6 +116,7 @@ class ApiServer:
         more_follow: bool = False,
         experimental: bool = False,
         observe: Callable[[str, str, int, float], None] | None = None,
+        ensure_room: Callable[[], Awaitable[None]] | None = None,
     ) -> None:
         """`observe` is called with the method, route, status and seconds of each response. With
         `more_follow`, requests for unknown routes wait until `add` has been called.
@@ -130,7 +131,7 @@ class ApiServer:
         self._server = _ConnectionServer(self._handle)
         self._listeners: list[asyncio.Server] = []
         self._is_closing = False
-        self.ensure_room: Callable[[], Awaitable[None]] | None = None
+        self._ensure_room = ensure_room
 
     def add(self, routes: Iterable[EngineRoute]) -> None:
         """Add the remaining routes, and release the requests that waited for them."""
@@ -233,8 +234,8 @@ class ApiServer:
         if request.headers.get("Expect", "").lower() == "100-continue":
             _invite_body(request)
         is_filling = route.method in {"POST", "PUT"} and path.rpartition("/")[2] in _FILLING
-        if is_filling and self.ensure_room and not path.startswith(("/trash/", "/exec/")):
-            await self.ensure_room()
+        if is_filling and self._ensure_room and not path.startswith(("/trash/", "/exec/")):
+            await self._ensure_room()
         call = EngineCall(request, version, params, self._headers)
         if self._observe is None:
             return await route.handler(call)

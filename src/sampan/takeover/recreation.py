@@ -13,7 +13,7 @@ from typing import Protocol
 from sampan.client.api import Client
 from sampan.client.errors import EngineError
 from sampan.client.exchange import quote
-from sampan.engine.definitions import injected
+from sampan.engine.containers.io import injected
 from sampan.engine.definitions.inspected import (
     InspectedContainer,
     define_container,

@@ -62,7 +62,7 @@ class World:
         self.registry, self.live, self.background = core.containers, core.live, core.background
         self.shared, self.events, self.paths = core.shared, core.events, core.paths
         self.volumes, self.volume_store = parts.volumes, parts.volume_store
-        wiring = ContainerWiring(core, parts)
+        wiring = ContainerWiring(core, parts, pull=None)
         self.creator, self.starter = wiring.lifecycle.creator, wiring.lifecycle.starter
         self.stopper, self.remover = wiring.stopper, wiring.lifecycle.remover
         self.hub, self.rootfs, self.lister = wiring._hub, wiring.rootfs, wiring.lister

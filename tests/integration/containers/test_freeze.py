@@ -7,8 +7,8 @@ import pytest
 from msgspec.structs import replace
 
 from integration.containers.waiting import eventually
+from sampan.engine.containers.claims import freeze
 from sampan.engine.containers.record import AFTER, Succession
-from sampan.engine.containers.run import freeze
 from sampan.errors import Conflict
 from sampan.wire.containers import HealthConfig
 

@@ -31,9 +31,7 @@ def seat(tmp_path, made):
         made.append(AsyncMock(api=api, networks=lambda _local: make_networks("swarm")))
         return made[-1]
 
-    seat = SwarmSeat(tmp_path / "state.json", Workers(1), make)
-    seat.system = "this engine"
-    return seat
+    return SwarmSeat(tmp_path / "state.json", Workers(1), make)
 
 
 async def test_networks_and_info_do_without_a_swarm(seat, made):
@@ -50,7 +48,7 @@ async def test_networks_and_info_do_without_a_swarm(seat, made):
 async def test_what_only_a_swarm_can_answer_takes_the_seat_once(seat, made):
     await asyncio.gather(*(seat.take_and_refresh() for _ in range(3)))
     assert (len(made), made[0].api.refresh.await_count) == (1, 3)
-    made[0].start.assert_awaited_once_with("this engine")
+    made[0].start.assert_awaited_once_with()
     assert seat.standing().LocalNodeState == "active"
     networks = seat.networks(make_networks("own"))
     assert await networks.create(NetworkCreate(Name="a", Driver="overlay")) == "swarm"

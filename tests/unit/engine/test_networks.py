@@ -48,7 +48,9 @@ class Service:
 
 
 def networks(service):
-    return LocalNetworks(service=service, containers=SimpleNamespace(list=list), events=EventLog())
+    return LocalNetworks(
+        service=service, containers=SimpleNamespace(list=list, list_halves=list), events=EventLog()
+    )
 
 
 async def test_prune_leaves_only_networks_in_which_a_container_runs():

@@ -23,7 +23,7 @@ class DomainWiring:
         self._domains: Domains | None = None
         self.reconfigure(core.config)
         core.events.observers.append(self._observe)
-        if any(map(list_domains, core.containers.list())) or self._has_served():
+        if any(map(list_domains, core.containers.list_all())) or self._has_served():
             self._load()
 
     def _has_served(self) -> bool:

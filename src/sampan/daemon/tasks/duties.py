@@ -62,13 +62,13 @@ class _Managing(Struct, frozen=True):
 class SwarmWork:
     """Builds this daemon's components for each role. `folder` is the agent's folder.
 
-    `system` is what the engine says of itself: set before the node starts. It can't come earlier,
-    since the node's standing is a part of it.
+    `system` is what the engine says of itself.
     """
 
-    system: SystemInfo
-
-    def __init__(self, engine: TaskEngine, folder: Path, external: ExternalEtcd | None) -> None:
+    def __init__(
+        self, engine: TaskEngine, folder: Path, external: ExternalEtcd | None, system: SystemInfo
+    ) -> None:
+        self._system = system
         self._engine = engine
         self._folder = folder
         self._feed = OverlayFeed(engine.network)
@@ -113,7 +113,7 @@ class SwarmWork:
         for network in await self._engine.network.list():
             if network.scope != "swarm":
                 continue
-            for container in self._engine.containers.list():
+            for container in self._engine.containers.list_all():
                 if container.state.pid and network.name in container.networks:
                     try:
                         await self._engine.connections.disconnect(network.id, container.id)
@@ -172,9 +172,9 @@ class SwarmWork:
         network = self._engine.network
         caller = self._engine.shared.managers = self._engine.moving.member = context.caller
         attaching = network.attacher = SwarmNetworkAttacher(partial(caller.ask, ATTACH), network)
-        description = describe_engine(self.system.info())
+        description = describe_engine(self._system.info())
         node = Node(id=context.node_id, spec=NodeSpec(), description=description)
-        executor = EngineExecutor(self._engine, self.system, self._feed, node, attaching)
+        executor = EngineExecutor(self._engine, self._system, self._feed, node, attaching)
         records = TaskRecords(context.folder / "tasks", self._engine.workers)
 
         def find_own_link() -> ManagerLink | None:

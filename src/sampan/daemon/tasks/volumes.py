@@ -214,7 +214,7 @@ class MovingVolumes(Collaborator):
 
     def _list_writers(self, name: str) -> Iterator[Container]:
         """Yield the running containers that mount the volume read-write."""
-        for container in self.containers.list():
+        for container in self.containers.list_all():
             written = (one.name for one in container.mounts if one.type == "volume" and one.rw)
             if container.state.running and name in written:
                 yield container

@@ -18,7 +18,7 @@ from sampan.engine.auto_updates.rules import Sighting, UpdateRule
 from sampan.engine.containers.record import Container
 from sampan.engine.images.remote.pull import Puller
 from sampan.engine.images.tag import Tagger
-from sampan.engine.updates.history import ProjectHistories, name_history
+from sampan.engine.updates.history import ProjectHistories
 from sampan.lib.concurrency.workers import Workers
 from sampan.lib.go import gotime
 from sampan.lib.labels import UPDATE
@@ -172,7 +172,7 @@ class ReleaseChecker(Collaborator, kw_only=True):
     async def heed_rollback(self, watched: Watched) -> None:
         """Ban the release that the container's last change has rolled back, and take its tag."""
         container, history = watched.container, self.get_history(watched)
-        changes = self.projects.list_changes(name_history(container))
+        changes = self.projects.list_changes(container.history_key)
         left = [
             (each.Command, one.Images[0])
             for each in changes

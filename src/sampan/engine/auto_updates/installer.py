@@ -16,13 +16,11 @@ from msgspec.structs import replace
 
 from sampan.engine.containers.create.validate import parse_container_mode
 from sampan.engine.containers.record import Container
-from sampan.engine.containers.run.reconnect import list_names
 from sampan.engine.containers.verb import ContainerVerb
 from sampan.engine.definitions.containers import ContainerDefinitions
 from sampan.engine.definitions.model import ContainerDefinition
 from sampan.engine.definitions.order import order_to_start
 from sampan.engine.updates.data_rollback import DataRollback
-from sampan.engine.updates.history import name_history
 from sampan.engine.updates.policy import has_common_volume, read_policy
 from sampan.engine.updates.replacer import ReplaceOptions, Replacer
 from sampan.engine.updates.undo import ReplaceFailed
@@ -59,7 +57,7 @@ class Installer(ContainerVerb, kw_only=True):
 
     async def install(self, members: Sequence[ContainerId], release: Release) -> None:
         """Update running containers of one project. Raises ReplaceFailed if the release is bad."""
-        key = name_history(self.registry.get(members[0]))
+        key = self.registry.get(members[0]).history_key
         async with self._projects.hold(key):  # no database is replaced under a migration
             if not (
                 running := [one for key in members if (one := self._find_member(key, release))]
@@ -97,7 +95,7 @@ class Installer(ContainerVerb, kw_only=True):
             if (old := self._find_member(identifier, release)) is None:
                 return
             for one in filter(None, (self._find_running(each.id) for each in members)):
-                is_fellow = one.id != old.id and list_names(one)[-1] == list_names(old)[-1]
+                is_fellow = one.id != old.id and one.service == old.service
                 may_share = read_policy(old.own_labels).share_volumes
                 if is_fellow and has_common_volume(old, one) and not may_share:
                     await release.on_stop(one)
@@ -116,7 +114,7 @@ class Installer(ContainerVerb, kw_only=True):
         """Start a replica that an update has stopped, unless its whole service was stopped."""
         if (one := self.registry.find(name)) and not one.state.running:
             fellows = (each for each in self._list_project(one) if each.state.running)
-            if any(list_names(each)[-1] == list_names(one)[-1] for each in fellows):
+            if any(each.service == one.service for each in fellows):
                 await self.replacer.starter.start(one.id)
 
     def _find_running(self, identifier: str) -> Container | None:
@@ -157,9 +155,11 @@ class Installer(ContainerVerb, kw_only=True):
                     yield one, condition, restart == "true"
 
     def _list_project(self, container: Container) -> list[Container]:
-        key, lasting = name_history(container), self.definitions.list_lasting()
-        replicas = (one for one in lasting if one.given_labels.get(f"{COMPOSE}oneoff") == "False")
-        return [one for one in replicas if name_history(one) == key]
+        return [
+            other
+            for other in self.definitions.list_lasting()
+            if other.kind.is_updated and other.project and other.project == container.project
+        ]
 
     def is_awaited(self, container: Container) -> bool:
         """Return whether a service of the container's project waits for its end."""
@@ -202,7 +202,7 @@ class Installer(ContainerVerb, kw_only=True):
         if not one.state.manually_stopped:
             facts = {"image": one.image_name, "image_id": one.image_id, "new": one.id}
             self.note(waiting, "update_failed", reason=reason, data=report, **facts)
-        await self.replacer.histories.note_error(name_history(one), reason)
+        await self.replacer.histories.note_error(one.history_key, reason)
         if former.ImageId != release.image_id:  # or the next `up` would run it again
             options = ReplaceOptions(image_id=former.ImageId, files=former.Files)
             await self.replacer.replace(one.id, former.Request, options)
@@ -247,7 +247,7 @@ class Installer(ContainerVerb, kw_only=True):
         With `data`, its volumes first return to the snapshots of that update.
         """
         present = self.registry.get(text)
-        key, histories = name_history(present), self.replacer.histories
+        key, histories = present.history_key, self.replacer.histories
         if service := present.own_labels.get(_SERVICE):
             hint = f"sampan compose -p {key} rollback"
             raise Conflict(f"{present.name} is the service {service} of a project", hint=hint)

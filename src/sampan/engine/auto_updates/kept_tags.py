@@ -11,8 +11,9 @@ import msgspec
 from msgspec import field
 from msgspec.structs import replace
 
+from sampan.engine.containers.features import ContainerFeature
+from sampan.engine.containers.kinds import PROJECT_LABEL, SERVICE_LABEL, join_service
 from sampan.engine.containers.record import Container
-from sampan.engine.containers.verb import ContainerVerb
 from sampan.errors import Conflict, InvalidArgument, SampanError
 from sampan.lib.labels import COMPOSE, UPDATE, read_labels
 from sampan.oci.reference import Reference, parse_reference
@@ -27,7 +28,7 @@ class _Kept(msgspec.Struct, frozen=True):
     rule: str  # "" for a migration, which follows the services that have its image
 
 
-class KeptTags(ContainerVerb, kw_only=True):
+class KeptTags(ContainerFeature, kw_only=True):
     documents: Documents
     images: ImageStore
     pull: Callable[[Reference], Awaitable[None]]
@@ -41,9 +42,9 @@ class KeptTags(ContainerVerb, kw_only=True):
     def follow(self, container: Container) -> None:
         """Take note of a service's newest container."""
         labels = container.given_labels
-        if labels.get(f"{COMPOSE}oneoff") != "False" or container.succession:
+        if not (container.project and container.kind.is_updated):
             return
-        key = f"{labels.get(f'{COMPOSE}project')}/{labels.get(f'{COMPOSE}service')}"
+        key = container.service
         is_updated = labels.get(f"{COMPOSE}image") not in {None, container.image_id}
         kept = (
             _Kept(container.image_name, container.own_labels.get(UPDATE, ""))
@@ -62,14 +63,15 @@ class KeptTags(ContainerVerb, kw_only=True):
             else:
                 await self.workers.run(self.documents.remove, key)
 
-    async def choose_image(self, request: CreateRequest) -> tuple[CreateRequest, list[str]]:
+    async def adapt(self, request: CreateRequest) -> tuple[CreateRequest, list[str]]:
         """Return the request with the image that its service keeps, and any warning.
 
         Raises Conflict if that image was removed and can't be pulled.
         """
         labels = request.Labels or {}
-        project, service = labels.get(f"{COMPOSE}project"), labels.get(f"{COMPOSE}service")
-        if (kept := self._kept.get(f"{project}/{service}")) is None:
+        project = labels.get(PROJECT_LABEL, "")
+        service = labels.get(SERVICE_LABEL, "")
+        if (kept := self._kept.get(join_service(project, service))) is None:
             return request, []
         rules = [read_labels(labels).get(UPDATE, "")]
         if not kept.rule or f"{COMPOSE}hook" in labels:

@@ -27,17 +27,15 @@ from sampan.engine.auto_updates.rules import Sighting
 from sampan.engine.causes import AUTOMATIC_UPDATE, caused_by
 from sampan.engine.containers.record import Container
 from sampan.engine.containers.registry import NoSuchContainer
-from sampan.engine.containers.run.reconnect import list_names
 from sampan.engine.containers.run.remove import RemovalInProgress
 from sampan.engine.containers.verb import ContainerVerb
-from sampan.engine.updates.history import name_history
 from sampan.engine.updates.readiness import UpdateCalledOff
 from sampan.engine.updates.replacer import AlreadyReplacing
 from sampan.engine.updates.undo import ReplaceFailed
 from sampan.errors import SampanError, Unavailable, Unsupported
 from sampan.lib.go import gotime
 from sampan.lib.ids import ContainerId, short
-from sampan.lib.labels import COMPOSE, TASK_LABEL, UPDATE
+from sampan.lib.labels import UPDATE
 from sampan.lib.log import fields
 from sampan.lib.units import NANOS
 from sampan.oci.digest import Digest
@@ -150,7 +148,7 @@ class ImageUpdater(ContainerVerb, kw_only=True):
     # --- subjects ---------------------------------------------------------------------------------
 
     def _list_labelled(self) -> list[Container]:
-        return [one for one in self.registry.list() if one.request and one.succession is None]
+        return [one for one in self.registry.list() if one.request]
 
     def _list_watched(self) -> list[Watched]:
         found = []
@@ -164,11 +162,7 @@ class ImageUpdater(ContainerVerb, kw_only=True):
     def _watch(self, container: Container) -> Watched:
         """Read a labelled container's image and rule. Raises InvalidArgument, Unsupported."""
         labels = container.own_labels
-        if (
-            container.auto_remove
-            or TASK_LABEL in labels
-            or labels.get(f"{COMPOSE}oneoff") == "True"
-        ):
+        if not container.kind.is_updated:
             raise Unsupported("tasks of services, and containers for one run, aren't updated")
         is_id = container.image_name.removeprefix("sha256:") in container.image_id
         if is_id and len(container.image_name) >= len(short(container.id)):
@@ -177,7 +171,7 @@ class ImageUpdater(ContainerVerb, kw_only=True):
         if reference.tag is None or reference.digest is not None:
             raise Unsupported("its image is pinned to a digest")
         rule = rules.parse_rule(labels, reference.tag, self.settings().window)
-        return Watched(container, f"{list_names(container)[-1]} {reference.name}", reference, rule)
+        return Watched(container, f"{container.service} {reference.name}", reference, rule)
 
     def _note_problem(self, container: Container, error: SampanError) -> None:
         if self._problems.get(container.id) != error.message:
@@ -192,7 +186,7 @@ class ImageUpdater(ContainerVerb, kw_only=True):
         busy = set(self._active)
         for one in self._list_watched():
             group, why = (
-                f"{name_history(one.container)} {one.reference.name}",
+                f"{one.container.history_key} {one.reference.name}",
                 self._explain_wait(one),
             )
             if why == "updating":  # by a client, or an earlier daemon began it

@@ -49,7 +49,8 @@ class BackupCoverage(Collaborator, kw_only=True):
     async def locate_data(self) -> EngineData:
         """Return the volumes and the users of data, without those of a restore test."""
         volumes = await self.results.workers.run(self.volumes.store.list)
-        users = map(_describe_user, self.results.registry.list())
+        containers = self.results.registry.list_all()
+        users = [_describe_user(user) for user in containers if user.kind.are_data_saved]
         jobs = [
             JobDefinition(Name=f"job {one.job.name}", Spec=one.job.spec)
             for one in await self.results.workers.run(self.jobs.load)
@@ -58,8 +59,7 @@ class BackupCoverage(Collaborator, kw_only=True):
         return EngineData(
             str(self.results.folder.parent),
             [view(one) for one in volumes if BACKUP_TRIAL not in one.labels],
-            [one for one in users if BACKUP_TRIAL not in one.labels]
-            + list(map(_describe_job, jobs)),
+            users + list(map(_describe_job, jobs)),
             str(self.results.paths.exec_root),
         )
 
@@ -90,9 +90,8 @@ class BackupCoverage(Collaborator, kw_only=True):
 
 
 def _describe_user(container: Container) -> DataUser:
-    name = container.succession.name if container.succession else container.name
     return DataUser(
-        name,
+        container.known_name,
         container.own_labels,
         list(map(describe_mount, container.mounts)),
         has_run=bool(container.state.started_ns),

@@ -32,7 +32,7 @@ class BackupPauses(Pauser):
                 self._holds[wanted.name] = hold
                 yield msgspec.json.encode(list(hold.pids.values())) + b"\n"
                 await asyncio.sleep(wanted.limit_s)  # a job that hangs can't end it
-                if any(map(is_chosen, self.registry.list())):
+                if any(map(is_chosen, self.registry.list_all())):
                     hold.broken = "it wasn't read in time (--max-pause)"
             await asyncio.Event().wait()
         finally:
@@ -46,9 +46,7 @@ class BackupPauses(Pauser):
         """Wait until the container of this name is not being replaced, but not without end."""
 
         def is_settled() -> bool:
-            return all(
-                not one.succession or one.succession.name != name for one in self.registry.list()
-            )
+            return all(half.known_name != name for half in self.registry.list_halves())
 
         await self.live.starts.until(is_settled, UPDATE_ENDS_S)
 

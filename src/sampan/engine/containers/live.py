@@ -65,6 +65,10 @@ class LiveContainers:
     def is_attended(self, identifier: ContainerId) -> bool:
         return identifier in self._attached
 
+    def is_awaited(self, identifier: ContainerId) -> bool:
+        """Return whether somebody waits for the end of the container's run."""
+        return identifier in self._exits
+
     def wait_for_removal(self, identifier: ContainerId) -> asyncio.Future[WaitOutcome]:
         return _add_waiter(self._removals, identifier)
 

@@ -21,6 +21,7 @@ import msgspec
 from msgspec import Struct, field
 from msgspec.structs import replace
 
+from sampan.engine.containers.kinds import PROJECT_LABEL, ContainerKind, choose_kind, name_service
 from sampan.lib.ids import ContainerId
 from sampan.lib.labels import read_labels
 from sampan.lib.units import NANOS
@@ -74,7 +75,7 @@ class RunState(Struct, frozen=True):
     dead: bool = False
     manually_stopped: bool = False
     health: Health | None = None
-    frozen: bool = False  # for a copy of its files, which no client sees (run/freeze.py)
+    frozen: bool = False  # for a copy of its files, which no client sees (claims/freeze.py)
 
     @property
     def running(self) -> bool:
@@ -195,6 +196,10 @@ class Container(Struct, frozen=True):
     request: CreateRequest | None = None  # kept only for automatic updates, which repeat it
     share: NetworkShare | None = None
     succession: Succession | None = None
+    lineage: str = ""  # outside of projects: the key of the history that an update has passed on
+    is_socket_checked: bool = (
+        False  # False: older than the checks of restricted sockets, or excused
+    )
     version: int = VERSION
 
     @property
@@ -217,6 +222,32 @@ class Container(Struct, frozen=True):
         if self.asked_labels is None:
             return self.labels
         return {name: self.labels[name] for name in self.asked_labels}
+
+    @property
+    def kind(self) -> ContainerKind:
+        return choose_kind(
+            self.given_labels, removes_itself=self.auto_remove, is_half=self.succession is not None
+        )
+
+    @property
+    def known_name(self) -> str:
+        """The name by which users know the container, also while it is a hidden half."""
+        return self.succession.name if self.succession else self.name
+
+    @property
+    def service(self) -> str:
+        """The key that the container shares with its replicas and its replacements."""
+        return name_service(self.given_labels, self.known_name)
+
+    @property
+    def project(self) -> str:
+        """The name of the container's Compose project; "" if it has none."""
+        return self.given_labels.get(PROJECT_LABEL, "")
+
+    @property
+    def history_key(self) -> str:
+        """The key of the container's history of updates, which no `rename` changes."""
+        return self.project or self.lineage or f"/{self.id}"
 
     @property
     def part(self) -> Succession:

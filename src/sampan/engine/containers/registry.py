@@ -129,8 +129,16 @@ class ContainerRegistry:
         return self._records.get(found) if found else None
 
     def list(self) -> Containers:
-        """Return all containers, oldest first."""
+        """Return the containers without the hidden halves of updates, oldest first."""
+        return [container for container in self.list_all() if container.succession is None]
+
+    def list_all(self) -> Containers:
+        """Return all containers, oldest first: for those who count processes, mounts or rules."""
         return sorted(self._records.values(), key=_CREATED)
+
+    def list_halves(self) -> Containers:
+        """Return the hidden halves of all unfinished updates."""
+        return [container for container in self._records.values() if container.succession]
 
     def __contains__(self, identifier: str) -> bool:
         return identifier in self._records
@@ -296,15 +304,12 @@ class ContainerRegistry:
 
     def list_counterparts(self, identifier: ContainerId) -> Containers:
         """Return the hidden containers that are to replace this one, or that it has replaced."""
-        records = self._records.values()
-        return [one for one in records if one.succession and one.succession.other == identifier]
+        return [half for half in self.list_halves() if half.part.other == identifier]
 
     def find_stand_in(self, identifier: ContainerId) -> Container | None:
         """Return the successor for which this container has to stay stopped, if there is one."""
         hidden = self.list_counterparts(identifier)
-        return next(
-            (one for one in hidden if one.succession and one.succession.role == AFTER), None
-        )
+        return next((half for half in hidden if half.part.role == AFTER), None)
 
     def linking(self) -> Containers:
         """Return the containers that have links to others."""

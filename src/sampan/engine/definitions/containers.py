@@ -9,21 +9,19 @@ from msgspec.structs import asdict, replace
 
 from sampan.engine.containers.create.create import Creator, PlannedContainer
 from sampan.engine.containers.create.mounts import MountPlan
+from sampan.engine.containers.create.own_settings import SHORT_ID, read_own_settings, subtract_image
+from sampan.engine.containers.io import injected
 from sampan.engine.containers.record import AFTER, BESIDE, Container, MountPoint
 from sampan.engine.containers.verb import ContainerVerb
-from sampan.engine.definitions import injected
 from sampan.engine.definitions.inspected import name_references, split_hostname
 from sampan.engine.definitions.model import ContainerDefinition, ResolvedMount
-from sampan.engine.definitions.own_settings import SHORT_ID, read_own_settings, subtract_image
 from sampan.errors import NotFound
 from sampan.lib.ids import short
-from sampan.lib.labels import COMPOSE, TASK_LABEL, UPDATE, read_labels
+from sampan.lib.labels import COMPOSE, UPDATE, read_labels
 from sampan.oci.image_config import ImageRunConfig
 from sampan.store.trees.apply import plain_extract
 from sampan.wire.containers import ContainerConfig, CreateRequest, HostSettings, NetworkingRequest
 from sampan.wire.replacement import InjectedFile
-
-_JOB_RUN = "com.docker.job.run-id"
 
 
 class ContainerDefinitions(ContainerVerb, kw_only=True):
@@ -32,19 +30,15 @@ class ContainerDefinitions(ContainerVerb, kw_only=True):
     def list_lasting(self) -> list[Container]:
         """Return one container for each name, without tasks, runs of jobs and those with `--rm`."""
         return [
-            one
-            for one in self.registry.list()
-            if not (one.succession or one.auto_remove or one.state.removing)
-            and one.given_labels.keys().isdisjoint({TASK_LABEL, _JOB_RUN})
+            container
+            for container in self.registry.list()
+            if container.kind.is_saved and not container.state.removing
         ]
 
     async def export(self, container: Container) -> ContainerDefinition:
         """Return the container's definition; it counts as running if an update has stopped it."""
-        is_updated = any(
-            one.succession.other == container.id and one.succession.role in {BESIDE, AFTER}
-            for one in self.registry.list()
-            if one.succession
-        )
+        halves = self.registry.list_counterparts(container.id)
+        is_updated = any(half.part.role in {BESIDE, AFTER} for half in halves)
         own, files = await self.workers.run(self._read_stored, container)
         endpoints = {
             name: replace(one.asked, NetworkID="") for name, one in container.networks.items()
@@ -70,8 +64,8 @@ class ContainerDefinitions(ContainerVerb, kw_only=True):
 
     def _name(self, text: str) -> str:
         """Return the name by which users know a container; `text` if there is none."""
-        one = self.registry.find(text)
-        return text if one is None else one.succession.name if one.succession else one.name
+        container = self.registry.find(text)
+        return container.known_name if container else text
 
     def _export_host(self, container: Container) -> HostSettings:
         """Return today's host settings, with names for ids and without this engine's defaults."""
@@ -122,7 +116,7 @@ class ContainerDefinitions(ContainerVerb, kw_only=True):
 
     async def correct_labels(self) -> None:
         """Take from earlier versions' records the labels that came from images. Call at start."""
-        for one in self.registry.list():
+        for one in self.registry.list_all():
             if one.own_config is None:
                 labels = (await self.workers.run(self._recover_settings, one)).Labels or {}
                 request = one.request if UPDATE in read_labels(labels) else None

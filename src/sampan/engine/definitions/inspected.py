@@ -7,8 +7,8 @@ from collections.abc import Callable, Mapping
 
 from msgspec.structs import asdict, replace
 
+from sampan.engine.containers.create.own_settings import subtract_image
 from sampan.engine.definitions.model import ContainerDefinition, ResolvedMount
-from sampan.engine.definitions.own_settings import subtract_image
 from sampan.lib.go import gotime
 from sampan.lib.ids import short
 from sampan.oci.image_config import ImageRunConfig

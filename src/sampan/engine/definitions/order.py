@@ -2,6 +2,7 @@
 
 from collections.abc import Callable, Iterable, Sequence
 
+from sampan.engine.containers.kinds import PROJECT_LABEL, join_service, name_service
 from sampan.engine.definitions.model import ContainerDefinition
 from sampan.lib.labels import COMPOSE
 
@@ -26,16 +27,13 @@ def order_to_start(containers: Definitions) -> list[ContainerDefinition]:
         ), one.StartedNs
 
     def list_needs(one: ContainerDefinition) -> list[str]:
-        entries = (one.Request.Labels or {}).get(f"{COMPOSE}depends_on", "").split(",")
-        needed = [_name_service(one, entry.partition(":")[0]) for entry in entries if entry]
+        labels = one.Request.Labels or {}
+        project = labels.get(PROJECT_LABEL, "")
+        entries = labels.get(f"{COMPOSE}depends_on", "").split(",")
+        needed = [join_service(project, entry.partition(":")[0]) for entry in entries if entry]
         return [*_list_references(one), *needed]
 
     return _order(sorted(containers, key=rank), list_needs)
-
-
-def _name_service(one: ContainerDefinition, service: str = "") -> str:
-    labels = one.Request.Labels or {}
-    return f"{labels.get(f'{COMPOSE}project')}/{service or labels.get(f'{COMPOSE}service')}"
 
 
 def _list_references(one: ContainerDefinition) -> list[str]:
@@ -52,7 +50,7 @@ def _order(
 ) -> list[ContainerDefinition]:
     known: dict[str, list[ContainerDefinition]] = {}
     for one in containers:
-        for key in (one.Name, _name_service(one)):
+        for key in {one.Name, name_service(one.Request.Labels or {}, one.Name)}:
             known.setdefault(key, []).append(one)
     ordered: dict[str, ContainerDefinition] = {}
     seen: set[str] = set()

@@ -80,7 +80,7 @@ class Domains(ContainerVerb, kw_only=True):
                         await self._woken.wait()
                 await asyncio.sleep(_PAUSE_S)
         finally:
-            if not any(one.state.pid and list_domains(one) for one in self.registry.list()):
+            if not any(one.state.pid and list_domains(one) for one in self.registry.list_all()):
                 await self.workers.run(self.proxy.stop)
 
     async def describe(self) -> list[DomainView]:
@@ -94,7 +94,7 @@ class Domains(ContainerVerb, kw_only=True):
         self._woken.clear()
         force, self._is_forced = self._is_forced, False
         before, failure = set(self.proxy.sites), ""
-        containers = group_by_name(self.registry.list())
+        containers = group_by_name(self.registry.list_all())
         try:
             await self.workers.run(self.proxy.apply, containers, self.settings, force=force)
         except OSError as error:
@@ -112,7 +112,7 @@ class Domains(ContainerVerb, kw_only=True):
 
     def _name_publisher(self) -> str:
         """Name a container that has published one of Caddy's ports: no program listens there."""
-        for container in () if self.proxy.pid else self.registry.list():
+        for container in () if self.proxy.pid else self.registry.list_all():
             for port in container.ports:
                 if port.proto == "tcp" and port.host_port in WEB_PORTS:
                     return f"port {port.host_port} is taken by container {container.name}"
@@ -120,7 +120,7 @@ class Domains(ContainerVerb, kw_only=True):
 
     async def _look(self) -> list[DomainView]:
         """Describe all names, and open or close the problems of their certificates and files."""
-        shown = [one for one in self.registry.list() if not one.succession]
+        shown = self.registry.list()
         found = await self.workers.run(self._inspect, group_by_name(shown))
         for view, state in found:
             if view.Name in self.proxy.sites:

@@ -10,16 +10,19 @@ Slots are privileged ports, so that no account can take a stopped site's place.
 """
 
 import zlib
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from contextlib import suppress
 
-from sampan.engine.containers.create.ports import list_exposed, list_port_requests
+from msgspec import field
+
+from sampan.engine.containers.create.mounts import MountPlan
+from sampan.engine.containers.create.ports import list_exposed
 from sampan.engine.containers.create.validate import parse_container_mode
+from sampan.engine.containers.features import ContainerFeature, RunSetting
 from sampan.engine.containers.record import Container
-from sampan.engine.containers.registry import ContainerRegistry
 from sampan.errors import Conflict, InvalidArgument
 from sampan.lib.domain_names import parse_domains
-from sampan.lib.labels import BACKUP_TRIAL, COMPOSE, DOMAIN
+from sampan.lib.labels import DOMAIN
 from sampan.lib.needs import CADDY
 from sampan.linux.privileges import read_privileges
 from sampan.linux.sysctl import read_sysctl
@@ -33,7 +36,7 @@ _FIRST_OPEN_PORT = "net/ipv4/ip_unprivileged_port_start"
 def list_domains(container: Container) -> dict[str, int]:
     """Return the container's port for each name that it serves; copies of it serve none."""
     labels = container.own_labels
-    if DOMAIN not in labels or BACKUP_TRIAL in labels or labels.get(f"{COMPOSE}oneoff") == "True":
+    if DOMAIN not in labels or not container.kind.has_domain:
         return {}
     ports = [port for port, way in list_exposed(container.config, container.host) if way == "tcp"]
     usual = ports[0] if len(ports) == 1 else 80
@@ -46,13 +49,6 @@ def derive_address(name: str) -> str:
     """Return the name's address, in 127.128.0.0/9."""
     high, middle, low = zlib.crc32(name.encode()).to_bytes(4)[1:]
     return f"127.{high | 128}.{middle}.{low % 254 + 1}"
-
-
-def list_all_requests(container: Container) -> Iterator[PortRequest]:
-    """Yield the ports to publish for a container: the user's, and a slot for each domain."""
-    yield from list_port_requests(container.config, container.host)
-    for name, port in list_domains(container).items():
-        yield PortRequest("tcp", port, derive_address(name), SLOTS[0], SLOTS[-1], is_slot=True)
 
 
 def list_shown_ports(container: Container) -> tuple[PublishedPort, ...]:
@@ -69,12 +65,6 @@ def list_upstreams(container: Container, name: str) -> list[str]:
         return [f"localhost:{list_domains(container)[name]}"] if container.state.pid else []
     address = derive_address(name)
     return [f"{address}:{port.host_port}" for port in container.ports if port.host_ip == address]
-
-
-def list_domain_warnings(container: Container) -> list[str]:
-    if list_domains(container) and not CADDY.find():
-        return [f"label {DOMAIN} needs Caddy; {CADDY.hint()}"]
-    return []
 
 
 def check_reachable(container: Container, outward: SandboxEndpoint | None) -> None:
@@ -97,26 +87,51 @@ def check_reachable(container: Container, outward: SandboxEndpoint | None) -> No
         raise InvalidArgument(f"label {DOMAIN} can't work: container {container.name} {why}")
 
 
-class DomainClaims:
-    """Keeps a name in one project, from a container's start to its end, like a published port.
+class DomainTargets(ContainerFeature, kw_only=True):
+    """Gives each run its slots, and keeps a name in one project, like a published port.
 
     Containers outside of Compose count as one project, so that they can be replicas too.
     """
 
-    def __init__(self) -> None:
-        self._claimed: dict[str, Container] = {}  # by id; their records may not say "running" yet
+    # By id; the records of these may not say "running" yet.
+    _claimed: dict[str, Container] = field(default_factory=dict)
 
-    def claim(self, container: Container, registry: ContainerRegistry) -> None:
+    async def admit(
+        self,
+        container: Container,
+        plans: Sequence[MountPlan],
+        warnings: list[str],
+        *,
+        is_restored: bool,
+    ) -> tuple[Container, list[str]]:
+        if list_domains(container) and not CADDY.find():
+            return container, [*warnings, f"label {DOMAIN} needs Caddy; {CADDY.hint()}"]
+        return container, warnings
+
+    def list_port_requests(self, container: Container) -> list[PortRequest]:
+        return [
+            PortRequest("tcp", port, derive_address(name), SLOTS[0], SLOTS[-1], is_slot=True)
+            for name, port in list_domains(container).items()
+        ]
+
+    def list_shown_ports(self, container: Container) -> tuple[PublishedPort, ...]:
+        return list_shown_ports(container)
+
+    async def acquire(self, container: Container, run: RunSetting) -> RunSetting:
+        check_reachable(container, run.outward)
+        return run
+
+    def claim(self, container: Container) -> None:
         """Raise Conflict if another project has one of the starting container's names."""
         if not (names := list_domains(container)):
             return
         addresses = {derive_address(name): name for name in names}
-        for other in [*self._claimed.values(), *registry.list()]:
+        for other in [*self._claimed.values(), *self.registry.list_all()]:
             for name in list_domains(other):
                 if (twin := addresses.get(derive_address(name), name)) != name:  # one in 8 million
                     raise Conflict(f"one engine can't serve both {twin} and {name}")
                 is_active = other.state.running or other.id in self._claimed
-                if name in names and is_active and _get_project(other) != _get_project(container):
+                if name in names and is_active and other.project != container.project:
                     raise DomainTaken(name, other)
         self._claimed[container.id] = container
 
@@ -126,13 +141,8 @@ class DomainClaims:
 
 class DomainTaken(Conflict):
     def __init__(self, name: str, holder: Container) -> None:
-        project = _get_project(holder)
-        owner = f"project {project}" if project else f"container {holder.name}"
+        owner = f"project {holder.project}" if holder.project else f"container {holder.name}"
         super().__init__(f"domain {name} belongs to {owner}", hint="stop that, or use another name")
-
-
-def _get_project(container: Container) -> str:
-    return container.own_labels.get(f"{COMPOSE}project", "")
 
 
 def group_by_name(containers: Sequence[Container]) -> dict[str, list[Container]]:

@@ -14,9 +14,9 @@ from msgspec.structs import replace
 
 from sampan.engine.containers.create.host_binds import DOCKER_SOCKETS, PRIVATE
 from sampan.engine.containers.create.mounts import MountPlan
+from sampan.engine.containers.features import ContainerFeature, RunSetting
 from sampan.engine.containers.record import Container, MountPoint
 from sampan.engine.containers.spec.user_namespace import Remapping
-from sampan.engine.containers.verb import ContainerVerb
 from sampan.engine.sockets.listening import SocketAccess, SocketListeners
 from sampan.errors import SystemFailed
 from sampan.lib.labels import CONTAINER, SOCKET, check_labels
@@ -25,7 +25,7 @@ from sampan.lib.log import fields
 log = logging.getLogger(__name__)
 
 
-class ContainerSockets(ContainerVerb, kw_only=True):
+class ContainerSockets(ContainerFeature, kw_only=True):
     listeners: SocketListeners
     remapping: Remapping
 
@@ -50,20 +50,21 @@ class ContainerSockets(ContainerVerb, kw_only=True):
             return []
         return [f"label {SOCKET} has no effect: the container doesn't mount /var/run/docker.sock"]
 
-    async def acquire(self, container: Container) -> tuple[MountPoint, ...]:
-        """Return the mounts for a run whose volumes are mounted. Raises InvalidArgument."""
+    async def acquire(self, container: Container, run: RunSetting) -> RunSetting:
+        """Mount a restricted socket in the place of the full one. Raises InvalidArgument."""
         if SOCKET not in container.own_labels:
-            return container.mounts
+            return run
         check_labels(container.given_labels, CONTAINER)  # an older version has taken any level
-        found = await self.workers.run(self._check, container, container.mounts, ())
+        found = await self.workers.run(self._check, container, run.mounts, ())
         try:
             source = str(self._open(container)) if found else ""
         except OSError as error:
             raise SystemFailed(error) from error
-        return tuple(
+        mounts = tuple(
             replace(point, source=source, propagation=PRIVATE) if point in found else point
-            for point in container.mounts
+            for point in run.mounts
         )
+        return replace(run, mounts=mounts)
 
     def release(self, container: Container) -> None:
         if container.mounts and SOCKET in container.own_labels:
@@ -84,13 +85,12 @@ class ContainerSockets(ContainerVerb, kw_only=True):
 
     def _open(self, container: Container) -> Path:
         ids = self.remapping.ids(container)
-        name = container.succession.name if container.succession else container.name
-        access = SocketAccess(name, container.own_labels[SOCKET])
+        access = SocketAccess(container.known_name, container.own_labels[SOCKET])
         return self.listeners.open(container.id, access, uid=ids.root[0] if ids else 0)
 
     def reopen(self) -> None:
         """Listen for the containers that ran under the last daemon. Call before their restore."""
-        for container in self.registry.list():
+        for container in self.registry.list_all():
             if container.state.pid and container.mounts and SOCKET in container.own_labels:
                 try:
                     self._open(container)
@@ -99,7 +99,7 @@ class ContainerSockets(ContainerVerb, kw_only=True):
 
     async def remount_all(self) -> None:
         """Replace the dead sockets in the containers that an earlier daemon has started."""
-        for known in self.registry.list():
+        for known in self.registry.list_all():
             for point in known.mounts:
                 if self._may_be_socket(known, point):
                     container = self.registry.find(known.id)

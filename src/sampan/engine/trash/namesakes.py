@@ -15,13 +15,14 @@ from sampan.engine.containers.run.remove import Remover
 from sampan.engine.containers.run.run_resources import together
 from sampan.engine.containers.verb import ContainerVerb
 from sampan.engine.trash.rules import CONTAINER, NETWORK, REPLACED, VOLUME, TrashEntry, removing_for
+from sampan.engine.trash.store import Trash
 from sampan.engine.volumes import Volumes
 from sampan.errors import Conflict, NotModified, SampanError
 from sampan.lib.ids import short
-from sampan.lib.labels import TASK_LABEL
 
 
 class Namesakes(ContainerVerb, kw_only=True):
+    trash: Trash
     volumes: Volumes
     remover: Remover
 
@@ -37,9 +38,9 @@ class Namesakes(ContainerVerb, kw_only=True):
         leaving = [self.registry.get(f"/{one.name}") for one in entries if one.kind == CONTAINER]
         users = self.registry.volumes_in_use()
         keys = {one.id for one in leaving}.union(*(users.get(name, ()) for name in volumes))
-        running = [one for one in self.registry.list() if one.id in keys and one.state.running]
+        running = [one for one in self.registry.list_all() if one.id in keys and one.state.running]
         for one in running:
-            if one.auto_remove or one.succession or TASK_LABEL in one.own_labels:
+            if not one.kind.is_saved:
                 raise Conflict(f"nothing was restored: {one.name} is in the way", hint="stop it")
         notes += [
             f"the newer network {e.name} is used as it is" for e in entries if e.kind == NETWORK
@@ -54,7 +55,7 @@ class Namesakes(ContainerVerb, kw_only=True):
             for one in leaving:
                 with removing_for(REPLACED):
                     await self.remover.remove(one.id)
-                if self.remover.eraser.trash.find(one.id):
+                if self.trash.find(one.id):
                     notes.append(f"the newer container {one.name} is in the trash: {short(one.id)}")
             for name in volumes:
                 new = await self._rename(name)

@@ -7,9 +7,10 @@ from contextvars import ContextVar
 
 import msgspec
 
+from sampan.engine.containers.kinds import choose_kind
 from sampan.errors import InvalidArgument
 from sampan.lib.go.goduration import parse_duration_ns
-from sampan.lib.labels import BACKUP_TRIAL, TASK_LABEL, TRASH, read_labels
+from sampan.lib.labels import TRASH, read_labels
 from sampan.lib.units import NANOS, parse_size_bytes
 
 CONTAINER, VOLUME, NETWORK = "container", "volume", "network"
@@ -20,7 +21,6 @@ _LOCAL_GAP_NS = 120 * NANOS  # `compose down` waits for containers between its r
 _REMOTE_GAP_NS = 15 * NANOS
 _BURST_GAP_NS = 2 * NANOS
 _LEAST_RESERVE_BYTES, _MOST_RESERVE_BYTES = 256 << 20, 5 << 30
-_PASSING_LABELS = frozenset({TASK_LABEL, BACKUP_TRIAL})
 
 _client: ContextVar[str] = ContextVar("client", default="")
 
@@ -79,7 +79,7 @@ def removing_for(client: str) -> Iterator[None]:
 
 def find_client(labels: Mapping[str, str]) -> str:
     """Return the client that removes an object with these labels; "" if the removal is final."""
-    is_passing = read_labels(labels).get(TRASH) == "false" or not _PASSING_LABELS.isdisjoint(labels)
+    is_passing = read_labels(labels).get(TRASH) == "false" or not choose_kind(labels).is_trashed
     return "" if is_passing else _client.get()
 
 

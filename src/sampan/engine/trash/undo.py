@@ -17,6 +17,7 @@ from msgspec.structs import replace
 
 from sampan.engine.containers import record
 from sampan.engine.containers.create.names import check_name
+from sampan.engine.containers.kinds import HALF
 from sampan.engine.containers.record import Container
 from sampan.engine.containers.verb import ContainerVerb
 from sampan.engine.networks import LocalNetworks
@@ -104,6 +105,7 @@ class TrashVerbs(ContainerVerb, kw_only=True):
                 why = "is empty" if self.trash.limits.keep_ns else "is turned off"
                 why = "has only replaced containers" if self.trash.claimed() else why
                 raise NotFound(f"nothing to undo: the trash {why}")
+            entries = [entry for entry in entries if not await self._is_half(entry)]
             return await self._restore(entries, "", replacing=await self._is_up_again(entries))
 
     async def restore(
@@ -114,6 +116,11 @@ class TrashVerbs(ContainerVerb, kw_only=True):
             raise InvalidArgument("name entries of the trash: with --as one, and no --replace")
         async with self._restoring:
             return await self._restore(list(map(self._get, texts)), new_name, replacing=replacing)
+
+    async def _is_half(self, entry: TrashEntry) -> bool:
+        """Return whether an earlier version has moved the hidden half of an update here."""
+        was = await self._read(entry)
+        return isinstance(was, Container) and was.kind is HALF
 
     async def _is_up_again(self, entries: Sequence[TrashEntry]) -> bool:
         """Return whether volumes were removed, and only their Compose project has taken names."""
@@ -239,6 +246,7 @@ class TrashVerbs(ContainerVerb, kw_only=True):
         return replace(
             was,
             state=replace(was.state, removing=False, dead=False),
+            succession=None,
             networks=networks,
             mounts=mounts,
             links=tuple(link for link in was.links if link.container_id in self.registry),

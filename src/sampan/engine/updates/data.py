@@ -67,7 +67,7 @@ class UpdateData(ContainerVerb, kw_only=True):
         """Return the containers that use a place and run, or have run since a moment."""
         return [
             one
-            for one in self.registry.list()
+            for one in self.registry.list_all()
             if one.mounts
             and (
                 one.state.running
@@ -80,7 +80,7 @@ class UpdateData(ContainerVerb, kw_only=True):
 
     def list_needed(self, containers: Sequence[Container]) -> list[Container]:
         """Return the containers that these depend on, directly or not."""
-        uses = map_dependencies(self.registry.list(), self.registry.find)
+        uses = map_dependencies(self.registry.list_all(), self.registry.find)
         found = [one.id for one in containers]
         for identifier in found:
             found += uses.get(identifier, set()).difference(found)

@@ -10,10 +10,10 @@ from functools import partial
 from msgspec.structs import replace
 
 from sampan.engine.containers import record
+from sampan.engine.containers.features import list_all_requests
 from sampan.engine.containers.record import Container, Succession
 from sampan.engine.containers.run.networking import Networking
 from sampan.engine.containers.verb import ContainerVerb
-from sampan.engine.domains.targets import list_all_requests
 from sampan.engine.updates.readiness import check_wanted
 from sampan.errors import Conflict
 from sampan.lib.go import gotime
@@ -54,7 +54,7 @@ class ContainerHandover(ContainerVerb, kw_only=True):
     async def _switch(
         self, source: Container, heir: Container, ends: Endpoints
     ) -> tuple[PublishedPort, ...]:
-        requests = list(list_all_requests(heir))
+        requests = list_all_requests(self.networking.features, heir)
         return await self.networking.service.hand_over(source.id, heir.id, ends, requests)
 
     def _announce(self, heir: Container) -> None:

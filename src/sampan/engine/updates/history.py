@@ -8,12 +8,14 @@ project's last container: a rollback after `down` and `up` would go to some much
 import asyncio
 from collections.abc import Collection, Sequence
 from contextlib import suppress
+from functools import partial
 from operator import attrgetter
 
 import msgspec
 from msgspec import field
 from msgspec.structs import replace
 
+from sampan.engine.containers.kinds import PROJECT_LABEL, SERVICE_LABEL
 from sampan.engine.containers.record import RETIRED, Container
 from sampan.engine.containers.verb import ContainerVerb
 from sampan.engine.definitions.containers import ContainerDefinitions
@@ -22,7 +24,6 @@ from sampan.engine.updates.data import MAY_BE_CHANGED, UpdateData
 from sampan.engine.updates.differences import describe_differences
 from sampan.errors import NotFound, SampanError
 from sampan.lib.go import gotime
-from sampan.lib.labels import COMPOSE
 from sampan.lib.units import NANOS
 from sampan.store.metadata import Documents
 from sampan.volumes.snapshots import BEFORE_UPDATE, format_time
@@ -32,7 +33,6 @@ KIND = "project-history"  # of the documents
 KEPT = 10
 IMAGES_KEPT_S = 30 * 86400  # but for those of the last change
 RETRY_S = 3600
-_PROJECT, _SERVICE = f"{COMPOSE}project", f"{COMPOSE}service"
 
 
 class ProjectHistories(ContainerVerb, kw_only=True):
@@ -48,22 +48,38 @@ class ProjectHistories(ContainerVerb, kw_only=True):
         """Read the histories, unless that is done already."""
         if self._observe in self.events.observers:
             return
-        for project, body in await self.workers.run(self.documents.all):
-            self._changes[project] = msgspec.json.decode(body, type=list[ProjectChange])
-            self._forget_if_gone(project)
+        for key, body in await self.workers.run(self.documents.all):
+            self._changes[key] = msgspec.json.decode(body, type=list[ProjectChange])
+            await self._give_lineage(key)
+        self._forget_gone(list(self._changes))
         self.events.observers.append(self._observe)
+
+    async def _give_lineage(self, key: str) -> None:
+        """Tie a history that an earlier version kept as `/NAME` to the container of that name.
+
+        Only automatic updates made such histories, so a container without that label is a stranger.
+        """
+        containers = self.registry.list_all()
+        if not key.startswith("/") or any(other.history_key == key for other in containers):
+            return
+        for container in containers:
+            is_heir = container.request and not (container.project or container.lineage)
+            if is_heir and f"/{container.known_name}" == key:
+                with suppress(NotFound):
+                    await self.registry.update_anyway(container.id, partial(replace, lineage=key))
 
     def _observe(self, event: EngineEvent) -> None:
         if (event.type, event.action) == ("container", "destroy"):
-            self._forget_if_gone(event.attributes.get(_PROJECT, ""))
-            self._forget_if_gone(f"/{event.attributes.get('name')}")
+            project = event.attributes.get(PROJECT_LABEL)
+            self._forget_gone([key for key in self._changes if key == project or key[0] == "/"])
 
-    def _forget_if_gone(self, project: str) -> None:
-        if project in self._changes and not any(
-            name_history(one) == project for one in self.registry.list()
-        ):
-            del self._changes[project]
-            self.background.spawn(self._erase(project), what=f"forget the history of {project}")
+    def _forget_gone(self, keys: Collection[str]) -> None:
+        """Delete those of the histories that no container has."""
+        used = {container.history_key for container in self.registry.list_all()} if keys else ()
+        for key in keys:
+            if key not in used:
+                del self._changes[key]
+                self.background.spawn(self._erase(key), what=f"forget the history of {key}")
 
     async def _erase(self, project: str) -> None:
         async with self._writing:
@@ -79,7 +95,7 @@ class ProjectHistories(ContainerVerb, kw_only=True):
 
     async def describe_changes(self, project: str, *, failed: bool) -> list[ProjectChange]:
         """List the changes, with each container's differences from the one that replaced it."""
-        present = (one for one in self.registry.list() if name_history(one) == project)
+        present = (one for one in self.registry.list_all() if one.history_key == project)
         later = {one.name: await self._describe(one) for one in present}
         found: list[ProjectChange] = []
         for change in reversed(self.list_changes(project, failed=failed)):
@@ -146,19 +162,19 @@ class ProjectHistories(ContainerVerb, kw_only=True):
 
     def name_snapshot(self, old: Container) -> str:
         """Return how the names of the snapshots begin for the change that replaces a container."""
-        changes = self._changes.get(name_history(old), ())
+        changes = self._changes.get(old.history_key, ())
         return (_find_noted(changes, old.id) or _begin_change(changes, "")).Snapshot
 
     async def note_failure(self, old: Container, new: Container, reason: str, report: str) -> None:
         """Enter an update that was undone; `report` is about its data."""
         failure = FailedUpdate(
-            Service=old.own_labels.get(_SERVICE, old.name),
+            Service=old.own_labels.get(SERVICE_LABEL, old.name),
             Differences=describe_differences(await self._describe(old), await self._describe(new)),
             Reason=reason,
             LeftTraces=MAY_BE_CHANGED in report,
         )
         async with self._writing:
-            changes = list(self._changes.get(project := name_history(old), ()))
+            changes = list(self._changes.get(project := old.history_key, ()))
             if (change := _find_noted(changes, old.id)) is None:
                 changes.append(change := _begin_change(changes, "update"))
             left = [one for one in change.Replaced if one.Id != old.id]
@@ -172,7 +188,7 @@ class ProjectHistories(ContainerVerb, kw_only=True):
             *changes, last = self._changes.get(project) or [_begin_change((), "")]
             left = [one.Config.Labels or {} for one in last.Replaced if self._was_spared(one.Id)]
             if left and not last.Failed:
-                services = dict.fromkeys(labels.get(_SERVICE, "") for labels in left)
+                services = dict.fromkeys(labels.get(SERVICE_LABEL, "") for labels in left)
                 failed = [FailedUpdate(Service=one, Reason=error) for one in services]
                 await self._store(project, [*changes, replace(last, Failed=failed)])
 
@@ -205,11 +221,6 @@ class ProjectHistories(ContainerVerb, kw_only=True):
     def _is_replaced(self, identifier: str) -> bool:
         found = self.registry.find(identifier)
         return found is None or bool(found.succession and found.succession.role == RETIRED)
-
-
-def name_history(container: Container) -> str:
-    """Return the key of a container's history: its project, or else its name after a slash."""
-    return container.own_labels.get(_PROJECT) or f"/{container.name}"
 
 
 def _begin_change(earlier: Sequence[ProjectChange], command: str) -> ProjectChange:

@@ -6,16 +6,17 @@ from collections.abc import Callable, Collection, Iterator
 from contextlib import suppress
 from pathlib import Path
 
+from sampan.engine.containers.features import Features, list_all_requests
 from sampan.engine.containers.record import HEALTH_HEALTHY, UNSTARTED, Container
 from sampan.engine.containers.registry import ContainerRegistry
 from sampan.engine.containers.run.health import HealthChecks
 from sampan.engine.containers.verb import ContainerVerb
-from sampan.engine.domains.targets import list_all_requests
 from sampan.engine.updates.data import UpdateData
 from sampan.engine.updates.drain import ConnectionWatch
 from sampan.engine.updates.policy import choose_timeout_s, read_policy
 from sampan.errors import Conflict
 from sampan.lib.ids import ContainerId
+from sampan.lib.labels import TRASH
 
 LOOK_S = 0.1
 WRITING_S = 30.0  # a container that changed its data this recently gets as much more time,
@@ -65,6 +66,7 @@ def check_wanted(new_id: ContainerId, registry: ContainerRegistry) -> None:
 class ReadinessWatch(ContainerVerb, kw_only=True):
     probes: HealthChecks
     data: UpdateData
+    features: Features
 
     async def await_unpaused(self, new: Container) -> None:
         """Wait while a half of this successor's update is paused. Raises UpdateCalledOff."""
@@ -109,11 +111,12 @@ class ReadinessWatch(ContainerVerb, kw_only=True):
                 raise Conflict(exited)
             return f"{exited} and is restarting"
         if (health := container.state.health) is not None:
-            said = health.log[-1].output.strip()[-200:] if health.log else ""
+            may_be_kept = container.own_labels.get(TRASH) != "false"
+            said = health.log[-1].output.strip()[-200:] if health.log and may_be_kept else ""
             lack = f"isn't healthy ({said})" if said else "isn't healthy"
             return "" if health.status == HEALTH_HEALTHY else lack
         listening = await self.workers.run(list_listening, container.state.pid)
-        requests = list_all_requests(container)
+        requests = list_all_requests(self.features, container)
         published = {one.container_port for one in requests if one.proto == "tcp"}
         if missing := published.intersection(listened) - listening:
             return f"doesn't listen on port {min(missing)}"

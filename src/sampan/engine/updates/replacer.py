@@ -46,7 +46,7 @@ from sampan.errors import (
 )
 from sampan.lib.go import gotime
 from sampan.lib.ids import ContainerId, short
-from sampan.lib.labels import TASK_LABEL, read_labels
+from sampan.lib.labels import read_labels
 from sampan.lib.log import fields
 from sampan.lib.units import NANOS
 from sampan.wire.containers import CreateRequest
@@ -103,12 +103,12 @@ class Replacer(ContainerVerb, kw_only=True):
         """
         await self.live.freezes.wait(self.registry.get(text))
         old = await self.stopper.wait_settled(text)
-        if old.auto_remove or TASK_LABEL in old.own_labels:
-            raise Unsupported(f"{old.name} can't be replaced: it is a task, or removes itself")
         halves = (one.succession for one in self.registry.list_counterparts(old.id))
         is_tried = any(part and part.role != record.RETIRED for part in halves)
         if old.id in self._busy or old.succession or is_tried:
             raise AlreadyReplacing(f"container {old.name} is already being replaced")
+        if not old.kind.is_updated:
+            raise Unsupported(f"{old.name} can't be replaced: it is a task, or made for one run")
         self._busy.add(old.id)
         outcome: list[Container | Exception] = []
 
@@ -182,12 +182,13 @@ class Replacer(ContainerVerb, kw_only=True):
         )
         planned = await plan_again(self.creator, definition, options.platform)
         new = planned.container
-        why = explain_stop_first(old, new, policy, self.registry.list())
+        why = explain_stop_first(old, new, policy, self.registry.list_all())
         if self.handover.networking.service.needs_link_rules and self._list_linking(old):
             why = why or "the firewall's rules for its links name its address"
         role = record.BESIDE if not why else record.AFTER if old.state.running else record.UNSTARTED
         snapshot = f"{self.histories.name_snapshot(old)}-{short(new.id)}"
-        new = replace(new, succession=Succession(role, old.id, old.name, snapshot=snapshot))
+        succession = Succession(role, old.id, old.name, snapshot=snapshot)
+        new = replace(new, succession=succession, lineage="" if old.project else old.history_key)
         self.events.hidden.add(new.id)
         try:
             await self.creator.make_all([replace(planned, container=new)])
@@ -292,7 +293,7 @@ class Replacer(ContainerVerb, kw_only=True):
         """
         await self.histories.load()
         undoing = []
-        for one in (one for one in self.registry.list() if one.succession):
+        for one in self.registry.list_halves():
             part = one.part
             if part.role == record.RETIRED:
                 self.background.spawn(_settle(self._retire(one)), what=f"retire {one.id}")

@@ -89,7 +89,7 @@ class Freezes:
     def _list_busy(
         self, registry: ContainerRegistry, select: Callable[[Container], bool]
     ) -> list[str]:
-        containers = registry.list()
+        containers = registry.list_all()
         busy = {
             *self._stops.values(),
             *(one.succession.other for one in containers if one.succession),
@@ -102,7 +102,7 @@ class Freezes:
 
     async def _freeze(self, hold: Hold) -> None:
         async with self._turn:
-            for identifier in [one.id for one in hold.registry.list() if hold.select(one)]:
+            for identifier in [one.id for one in hold.registry.list_all() if hold.select(one)]:
                 async with hold.registry.lock_in_time(identifier):
                     one = hold.registry.find(identifier)
                     if one is None or not one.state.pid or identifier not in self._tasks:

@@ -7,7 +7,7 @@ leaves is a home and a snapshot that no record names, and anonymous volumes of a
 there: cleaned at the next start.
 """
 
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Callable, Sequence
 from contextlib import AsyncExitStack, ExitStack
 from functools import partial
 from pathlib import Path
@@ -23,8 +23,10 @@ from sampan.engine.containers.create.links import parse_link
 from sampan.engine.containers.create.mounts import MountPlan, NoBindSource, plan_mounts
 from sampan.engine.containers.create.names import check_name, random_name
 from sampan.engine.containers.create.network_plan import plan_networks
+from sampan.engine.containers.create.own_settings import read_own_settings
 from sampan.engine.containers.create.resolve import Defaults
 from sampan.engine.containers.create.validate import parse_container_mode
+from sampan.engine.containers.features import Features
 from sampan.engine.containers.record import Container, ContainerLink, MountPoint
 from sampan.engine.containers.registry import NoSuchContainer
 from sampan.engine.containers.run.networking import Networking
@@ -32,15 +34,12 @@ from sampan.engine.containers.run.rootfs import RootFilesystems
 from sampan.engine.containers.spec.seccomp_choice import BUILTIN, UNCONFINED
 from sampan.engine.containers.spec.user_namespace import NO_REMAPPING, Remapping
 from sampan.engine.containers.verb import ContainerVerb
-from sampan.engine.definitions.own_settings import read_own_settings
-from sampan.engine.domains.targets import list_domain_warnings
-from sampan.engine.sockets.container_sockets import ContainerSockets
 from sampan.engine.volumes import Volumes
 from sampan.errors import InvalidArgument, SystemFailed
 from sampan.lib.concurrency.cleanup import run_shielded
 from sampan.lib.go import gotime
 from sampan.lib.ids import ContainerId, random_id, short
-from sampan.lib.labels import CONTAINER, SOCKET, UPDATE, check_labels, list_ignored, read_labels
+from sampan.lib.labels import CONTAINER, UPDATE, check_labels, list_ignored, read_labels
 from sampan.linux.beneath import resolve_beneath
 from sampan.logs import drivers
 from sampan.network.model import BRIDGE, HOST, NONE
@@ -82,17 +81,13 @@ class Creator(ContainerVerb, kw_only=True):
     volumes: Volumes
     networking: Networking
     host_binds: HostBinds
-    sockets: ContainerSockets
+    features: Features
     facts: HostLimits
     runtimes: Runtimes
     defaults: Defaults
     hostname: str  # the host's own
     warm_up: Callable[[], None]  # clients start what they create, some milliseconds later
     remapping: Remapping = NO_REMAPPING
-    # Returns a request with another image, and warnings: see updates/kept_tags.py.
-    choose_image: Callable[[CreateRequest], Awaitable[tuple[CreateRequest, list[str]]]] | None = (
-        None
-    )
 
     async def create(
         self,
@@ -117,16 +112,21 @@ class Creator(ContainerVerb, kw_only=True):
         platform: str | None = None,
         read_only_below: bool = True,
         images: FoundImages | None = None,
+        is_restored: bool = False,
     ) -> PlannedContainer:
         """Check a request and complete it from the image and the defaults; change nothing.
 
-        `read_only_below`: a read-only bind covers the mounts below its source, too. Raises
-        NoSuchImage, InvalidArgument and the errors of volumes and networks.
+        `read_only_below`: a read-only bind covers the mounts below its source, too. `is_restored`:
+        the container has existed before. Raises NoSuchImage, InvalidArgument and the errors of
+        volumes and networks.
         """
         identifier = ContainerId(random_id())
         wanted_name = check_name(name) if name else ""
         validate.check_request(request)
-        request, notices = await self.choose_image(request) if self.choose_image else (request, [])
+        notices: list[str] = []
+        for feature in self.features:
+            request, more = await feature.adapt(request)
+            notices += more
         images = {} if images is None else images
         key = request.Image, platform
         wanted = parse_platform(platform) if platform else None
@@ -137,15 +137,17 @@ class Creator(ContainerVerb, kw_only=True):
         warnings: list[str] = []
         if plans:
             plans, warnings = await self.workers.run(self._settle_binds, plans, read_only_below)
-        if SOCKET in container.own_labels:  # its socket stands in for no missing one
-            warnings = await self.sockets.check(container, plans)
+        container = replace(container, name=wanted_name)
+        for feature in self.features:
+            container, warnings = await feature.admit(
+                container, plans, warnings, is_restored=is_restored
+            )
         warnings += self._check_host(container.host)
         if container.host.NetworkMode == HOST and container.host.PortBindings:
             warnings.append("Published ports are discarded when using host network mode")
         warnings += [*notices, *foreign, *check_labels(container.given_labels, CONTAINER)]
-        warnings += list_domain_warnings(container)
         warnings += list_ignored(image.spec.config.Labels, container.own_labels) if image else []
-        return PlannedContainer(replace(container, name=wanted_name), plans, warnings)
+        return PlannedContainer(container, plans, warnings)
 
     async def make_all(self, planned: Sequence[PlannedContainer]) -> Sequence[CreatedContainer]:
         """Make planned containers, all or none, with one commit. Raises NameTaken."""

@@ -11,11 +11,11 @@ from collections.abc import AsyncIterator, Callable
 from pathlib import Path, PurePosixPath
 from posixpath import basename, normpath
 
+from sampan.engine.containers.io import injected
 from sampan.engine.containers.io.rootview import RootViews
 from sampan.engine.containers.record import Container
 from sampan.engine.containers.spec.user_namespace import NO_REMAPPING, Remapping
 from sampan.engine.containers.verb import ContainerVerb
-from sampan.engine.definitions import injected
 from sampan.errors import Denied, InvalidArgument, NotFound, SampanError
 from sampan.lib.concurrency.thread_streams import ThreadOutlet, stream_from_thread, stream_to_thread
 from sampan.lib.go import gotime

@@ -6,8 +6,10 @@ stay cease to be the container's before it goes. A container that goes to the tr
 and its snapshot to that.
 """
 
-from contextlib import suppress
+from collections.abc import Awaitable, Callable
+from contextlib import AbstractContextManager, suppress
 from functools import partial
+from typing import Protocol
 
 from msgspec.structs import replace
 
@@ -18,42 +20,38 @@ from sampan.engine.containers.record import Container
 from sampan.engine.containers.registry import NoSuchContainer
 from sampan.engine.containers.run.rootfs import RootFilesystems
 from sampan.engine.containers.verb import ContainerVerb
-from sampan.engine.trash.rules import CONTAINER, TrashEntry, removing_for
-from sampan.engine.trash.store import Trash, plan_entry
 from sampan.engine.volumes import VolumeInUse, Volumes
 from sampan.errors import NotFound
 from sampan.lib.ids import ContainerId
+
+
+class ContainerKeeper(Protocol):
+    """The keeper of removed containers, from which they can come back."""
+
+    async def keep(self, container: Container, commit: Callable[[], Awaitable[None]]) -> bool:
+        """Run the commit of a removal; return whether the container's files are kept."""
+
+    def sharing_fate(self, container: Container) -> AbstractContextManager[None]:
+        """Keep the anonymous volumes that the block removes, if they are to come back too."""
+
+    async def settle(self) -> set[str]:
+        """Finish interrupted removals, and return the ids of all that is kept. At start."""
 
 
 class Eraser(ContainerVerb, kw_only=True):
     hub: AttachHub
     rootfs: RootFilesystems
     volumes: Volumes
-    trash: Trash
+    keeper: ContainerKeeper
 
     async def erase(self, container: Container, *, volumes: bool) -> None:
         """Remove a container that doesn't run, and its files. The caller holds its lock."""
-        kept: set[str] = set()
-        if entry := _plan_entry(container):
-            await self.registry.update_unsaved(container.id, record.mark_removing)
-            async with self.trash.receiving({entry: record.encode(container)}) as kept:
-                await self.commit(container, volumes=volumes)
-        else:
-            await self.commit(container, volumes=volumes)
+        await self.registry.update_unsaved(container.id, record.mark_removing)
+        commit = partial(self.commit, container, volumes=volumes)
+        is_kept = await self.keeper.keep(container, commit)
         self.tell(container)
-        with removing_for(entry.client if entry else ""):  # its anonymous volumes share its fate
-            await self.clean(container, volumes=volumes, is_kept=bool(kept))
-
-    async def settle_trash(self) -> set[str]:
-        """Load the trash and finish interrupted removals into it; return its ids. At start."""
-        store = self.volumes.store
-        await self.workers.run(self.trash.settle, self.registry, store)
-        owners = await self.workers.run(store.list_owners) if self.trash.claimed() else {}
-        for name, owner in owners.items():
-            if entry := self.trash.find(owner):
-                with removing_for(entry.client), suppress(VolumeInUse):
-                    await self.volumes.remove(name)
-        return self.trash.claimed()
+        with self.keeper.sharing_fate(container):
+            await self.clean(container, volumes=volumes, is_kept=is_kept)
 
     async def commit(self, container: Container, *, volumes: bool) -> None:
         """Delete the container's record; if that fails, mark it dead and tell its waiters."""
@@ -103,12 +101,3 @@ class Eraser(ContainerVerb, kw_only=True):
                     continue
                 except VolumeInUse:
                     await self.volumes.disown([point.name])
-
-
-def _plan_entry(container: Container) -> TrashEntry | None:
-    if container.auto_remove:
-        return None
-    images = {container.image_id, *(point.image_id for point in container.mounts)} - {""}
-    return plan_entry(
-        CONTAINER, container.id, container, container.own_labels, images=tuple(images)
-    )

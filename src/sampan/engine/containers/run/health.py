@@ -11,7 +11,7 @@ it is tried again after the next failed probe. A label of the image says nothing
 import asyncio
 import logging
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from functools import partial
 from typing import Protocol
@@ -47,7 +47,7 @@ class HealthChecks(ContainerVerb, kw_only=True):
     """Runs a loop of probes for each running container that has a health check."""
 
     execs: Execs
-    reactions: Reactions | None = None  # set once there is a Stopper: it needs us
+    get_reactions: Callable[[], Reactions]  # the Stopper is made later, since it needs us
     probes: int = 0  # of all containers, since the start
     failed_probes: int = 0
     _loops: dict[ContainerId, asyncio.Task[None]] = field(default_factory=dict)
@@ -160,16 +160,16 @@ class HealthChecks(ContainerVerb, kw_only=True):
 
     async def _carry_out(self, identifier: ContainerId, reaction: str) -> None:
         """Kill, restart or stop an unhealthy container, as `reaction` says."""
-        assert self.reactions is not None
+        reactions = self.get_reactions()
         try:
             with caused_by(HEALTH_CHECK):  # which mustn't last into the next run
                 match reaction:
                     case "kill":
-                        await self.reactions.end_by_force(identifier)
+                        await reactions.end_by_force(identifier)
                     case "restart":
-                        await self.reactions.restart(identifier)
+                        await reactions.restart(identifier)
                     case "stop":
-                        await self.reactions.stop(identifier)
+                        await reactions.stop(identifier)
         except (NotFound, NotModified):
             return  # somebody else was faster
         finally:

@@ -20,12 +20,12 @@ from sampan import errors
 from sampan.engine.containers.create.links import make_link_rules
 from sampan.engine.containers.create.network_plan import find_network, make_endpoint_request
 from sampan.engine.containers.create.validate import parse_container_mode
+from sampan.engine.containers.features import Features, list_all_requests
 from sampan.engine.containers.record import BESIDE, RETIRED, Container, NetworkMembership
 from sampan.engine.containers.registry import ContainerRegistry
 from sampan.engine.containers.run.dependencies import find_network_owner
 from sampan.engine.containers.spec.user_namespace import NO_REMAPPING, Remapping
 from sampan.engine.containers.verb import ContainerVerb
-from sampan.engine.domains.targets import DomainClaims, check_reachable, list_all_requests
 from sampan.errors import Conflict, Denied, InvalidArgument, NotFound, SampanError
 from sampan.lib.log import fields
 from sampan.network.endpoints import find_gateway_endpoint
@@ -56,6 +56,10 @@ class Connected(Struct, frozen=True):
     networks: Mapping[str, NetworkMembership] = field(default_factory=dict)
     ports: tuple[PublishedPort, ...] = ()
 
+    @property
+    def outward(self) -> SandboxEndpoint | None:
+        return _find_outward(self.networks)
+
 
 def get_running_target(registry: ContainerRegistry, name: str, what: str) -> Container:
     """Return the running container of a mode `container:<name>`. Raises NotFound, Conflict."""
@@ -69,7 +73,7 @@ def get_running_target(registry: ContainerRegistry, name: str, what: str) -> Con
 class Networking(ContainerVerb, kw_only=True):
     service: NodeNetworking
     remapping: Remapping = NO_REMAPPING
-    _domains: DomainClaims = field(default_factory=DomainClaims)
+    features: Features = ()
 
     # --- start ------------------------------------------------------------------------------------
 
@@ -77,16 +81,13 @@ class Networking(ContainerVerb, kw_only=True):
         """Make the sandbox, join every network, publish the ports; on failure nothing is left."""
         name = parse_container_mode(container.host.NetworkMode)
         if name is not None:
-            check_reachable(container, None)
             if self.registry.get(name).id == container.id:
                 raise Conflict("cannot join own network namespace")
             target = get_running_target(self.registry, name, "network namespace")
             return Connected(netns=f"/proc/{target.state.pid}/ns/net")
-        self._domains.claim(container, self.registry)
         try:
             return await self._connect(container)
         except BaseException:
-            self._domains.release(container)
             await self.service.destroy_sandbox(container.id)
             raise
 
@@ -113,7 +114,6 @@ class Networking(ContainerVerb, kw_only=True):
             await self.service.create_sandbox(
                 container.id, dns=unmade.dns, sees_rules=unmade.sees_rules, make=unmade.make
             )
-        check_reachable(container, _find_outward(networks))
         ports = () if _is_withheld(container) else await self.publish_ports(container, networks)
         if self.service.needs_link_rules:
             await self._allow_links(replace(container, networks=networks))
@@ -124,7 +124,9 @@ class Networking(ContainerVerb, kw_only=True):
 
     async def _allow_links(self, container: Container) -> None:
         """Open the firewall for the links from and to the container."""
-        running = [one for one in self.registry.list() if one.state.pid and one.id != container.id]
+        running = [
+            one for one in self.registry.list_all() if one.state.pid and one.id != container.id
+        ]
         known = {one.id: one for one in [*running, container]}
         rules: dict[tuple[str, str], list[LinkRule]] = {}
         for source in known.values():
@@ -146,11 +148,10 @@ class Networking(ContainerVerb, kw_only=True):
     ) -> NetworkMembership:
         """Join a network. An engine without a default bridge leaves the endpoint out."""
         asked = make_endpoint_request(name, attachment.asked, container.config, container.host)
-        own_name = container.name
+        own_name = container.known_name  # with the name a successor gets the old one's address
         if _is_withheld(container):
+            own_name = container.name
             asked = replace(asked, aliases=(), hostname="")
-        elif container.succession is not None:  # with the name it gets the old one's address
-            own_name = container.succession.name
         join = partial(self.service.join, container.id, own_name, sandbox=unmade)
         try:
             endpoint = await join(replace(asked, network_id=attachment.network_id or name))
@@ -167,7 +168,7 @@ class Networking(ContainerVerb, kw_only=True):
         self, container: Container, networks: Mapping[str, NetworkMembership]
     ) -> tuple[PublishedPort, ...]:
         """Publish the container's ports through the one of `networks` that leads outside."""
-        wanted = list(list_all_requests(container))
+        wanted = list_all_requests(self.features, container)
         endpoint = _find_outward(networks)
         if not wanted or endpoint is None:
             return ()
@@ -187,7 +188,6 @@ class Networking(ContainerVerb, kw_only=True):
         """Remove the sandbox of a run, given the record from before its end. Idempotent."""
         if parse_container_mode(container.host.NetworkMode) is not None:
             return
-        self._domains.release(container)
         await self.service.destroy_sandbox(container.id)
         for attachment in container.networks.values():
             if attachment.endpoint is not None:
@@ -195,7 +195,7 @@ class Networking(ContainerVerb, kw_only=True):
 
     async def finish_restore(self) -> None:
         """Reopen the running containers' links, and remove the leftovers of all others."""
-        for container in self.registry.list() if self.service.needs_link_rules else ():
+        for container in self.registry.list_all() if self.service.needs_link_rules else ():
             if container.state.pid and container.links:
                 await self._allow_links(container)
         await self.service.finish_restore()

@@ -29,7 +29,6 @@ from sampan.engine.containers.verb import ContainerVerb
 from sampan.errors import NotModified, SampanError
 from sampan.lib.go import gotime
 from sampan.lib.ids import ContainerId
-from sampan.lib.labels import COMPOSE
 from sampan.lib.log import fields
 from sampan.lib.units import NANOS
 
@@ -48,7 +47,7 @@ class Reconnector(ContainerVerb, kw_only=True):
 
     def wake(self) -> None:
         """Check all sharers in the background, each in a task of its own."""
-        for one in self.registry.list():
+        for one in self.registry.list_all():
             if parse_container_mode(one.host.NetworkMode) is not None:
                 self._due.add(one.id)
                 if one.id not in self._active:
@@ -91,7 +90,7 @@ class Reconnector(ContainerVerb, kw_only=True):
         heirs = (
             one
             for name in sharer.share.owner_names
-            for one in self.registry.list()
+            for one in self.registry.list_all()
             if name in list_names(one) and one.id != sharer.id and not one.state.removing
         )
         return next((one for one in heirs if not needs(one, sharer.id, self.registry.find)), None)
@@ -132,11 +131,7 @@ class Reconnector(ContainerVerb, kw_only=True):
 
 def list_names(container: Container) -> Sequence[str]:
     """Return the container's name and, if it has one, its Compose service as `project/service`."""
-    labels = container.own_labels
-    service = labels.get(f"{COMPOSE}service")
-    if not service or labels.get(f"{COMPOSE}oneoff") == "True":
-        return [container.name]
-    return [container.name, f"{labels.get(f'{COMPOSE}project', '')}/{service}"]
+    return [container.name, container.service] if container.project else [container.name]
 
 
 def _end_reconnecting(sharer: Container) -> Container:

@@ -109,12 +109,12 @@ class Remover(ContainerVerb, kw_only=True):
     def list_prunable(self, filters: Filters) -> list[Container]:
         """Return the matching stopped containers, but for those of an unfinished update."""
         filters.check_keys(PRUNE_FILTERS)
-        before_ns, containers = _parse_until_ns(filters), self.registry.list()
-        others = {one.succession.other for one in containers if one.succession}
+        before_ns = _parse_until_ns(filters)
+        updated = {half.part.other for half in self.registry.list_halves()}
         return [
-            one
-            for one in containers
-            if not one.succession and one.id not in others and _is_prunable(one, filters, before_ns)
+            container
+            for container in self.registry.list()
+            if container.id not in updated and _is_prunable(container, filters, before_ns)
         ]
 
     async def prune(self, filters: Filters) -> tuple[Sequence[str], int]:

@@ -54,13 +54,13 @@ class Restorer(ContainerVerb, kw_only=True):
         """Reconcile all containers with the machine. Call once, before clients are served."""
         running: set[ContainerId] = set()
         starts: list[tuple[Container, RestartDecision]] = []
-        trashed = await self.starter.eraser.settle_trash()
+        trashed = await self.starter.eraser.keeper.settle()
         await self.workers.run(self._remake_homes)
-        for container in self.registry.list():
+        for container in self.registry.list_all():
             if self._update_paths(container) is not container:
                 await self.registry.update_unsaved(container.id, self._update_paths)
         reached = await self._reach()
-        for container in self.registry.list():
+        for container in self.registry.list_all():
             try:
                 decision = await self._restore(container, reached.get(container.id), running)
             except Exception:  # no reason to keep all others down
@@ -105,7 +105,7 @@ class Restorer(ContainerVerb, kw_only=True):
                 return await self.resources.tasks.adopt(self.resources.task_files.spec(container))
 
         folders = await self.workers.run(self._list_task_folders)
-        known = [one for one in self.registry.list() if one.id in folders]
+        known = [one for one in self.registry.list_all() if one.id in folders]
         found = await asyncio.gather(*map(reach, known), return_exceptions=True)
         return dict(zip([one.id for one in known], found, strict=True))
 
@@ -203,7 +203,7 @@ class Restorer(ContainerVerb, kw_only=True):
         """Make containers' directories that a power cut took: they aren't synced."""
         self.paths.homes.mkdir(parents=True, exist_ok=True, mode=0o711)
         present = {home.name for home in self.paths.homes.iterdir()}
-        for container in self.registry.list():
+        for container in self.registry.list_all():
             if container.id not in present:
                 with suppress(OSError):  # a full disk: this one can't be started, all others can
                     self.paths.home(container.id).mkdir(exist_ok=True, mode=0o710)
@@ -221,7 +221,7 @@ class Restorer(ContainerVerb, kw_only=True):
         for home in self.paths.homes.iterdir():
             if home.name not in self.registry and home.name not in trashed:
                 shutil.rmtree(home, ignore_errors=True)
-        owners = {one.id for one in self.registry.list()}
+        owners = {one.id for one in self.registry.list_all()}
         self.volumes.sweep(owners, self.registry.volumes_in_use())
 
     async def _discard_tasks(self, running: set[ContainerId]) -> None:

@@ -14,13 +14,13 @@ from typing import Any
 from msgspec import Struct, field
 
 from sampan.engine.containers.create.image_mounts import ImageMounts
+from sampan.engine.containers.features import Features, RunSetting
 from sampan.engine.containers.record import Container, MountPoint
 from sampan.engine.containers.run.networking import Connected, Networking
 from sampan.engine.containers.run.rootfs import RootFilesystems
 from sampan.engine.containers.run.shm import SharedMemory, is_shareable
 from sampan.engine.containers.run.volume_mounts import VolumeMounts
 from sampan.engine.containers.spec.task import TaskFiles
-from sampan.engine.sockets.container_sockets import ContainerSockets
 from sampan.lib.concurrency.cleanup import run_shielded
 from sampan.lib.spans import span
 from sampan.lib.structs import Collaborator
@@ -35,7 +35,7 @@ class Acquired(Struct, frozen=True):
     rootfs: Path
     connected: Connected
     task: ContainerTask
-    mounts: tuple[MountPoint, ...]  # the record's, with a restricted socket in its place
+    mounts: tuple[MountPoint, ...]  # the record's, as the features have left them
 
 
 class RunResources(Collaborator, kw_only=True):
@@ -44,7 +44,7 @@ class RunResources(Collaborator, kw_only=True):
     volumes: VolumeMounts
     networking: Networking
     shm: SharedMemory
-    sockets: ContainerSockets
+    features: Features
     tasks: TaskService
     task_files: TaskFiles
     _hierarchies: HierarchyMounts = field(default_factory=HierarchyMounts)
@@ -52,6 +52,9 @@ class RunResources(Collaborator, kw_only=True):
     async def acquire(self, container: Container, undo: AsyncExitStack) -> Acquired:
         """Get all resources of a run side by side, and push their release on `undo`."""
         self._hierarchies.complete()
+        for feature in self.features:
+            undo.callback(feature.release, container)
+            feature.claim(container)
         root = self.rootfs.acquire(container.id, volatile=container.auto_remove)
         network = self.networking.connect(container)
         works = [
@@ -69,12 +72,15 @@ class RunResources(Collaborator, kw_only=True):
             shm = self.shm.acquire(container)
             works.append(self._get("shm", undo, shm, self.shm.release, container))
         rootfs, connected, task, *_ = await together(*works)
-        undo.callback(self.sockets.release, container)
-        return Acquired(rootfs, connected, task, await self.sockets.acquire(container))
+        run = RunSetting(container.mounts, connected.outward)
+        for feature in self.features:
+            run = await feature.acquire(container, run)
+        return Acquired(rootfs, connected, task, run.mounts)
 
     async def disconnect(self, container: Container) -> None:
-        """Free a run's addresses, names, ports and socket, given its record from before the end."""
-        self.sockets.release(container)
+        """Free a run's addresses, names, ports and features, given its record before the end."""
+        for feature in self.features:
+            feature.release(container)
         await run_shielded(partial(self.networking.disconnect, container), what="disconnect")
 
     async def release(self, container: Container) -> None:

@@ -106,7 +106,7 @@ class Stopper(ContainerVerb, kw_only=True):
         Each waits only for the containers that use it. Policies act again when the next daemon
         starts. systemd is asked to wait for all of it.
         """
-        running = [one for one in self.registry.list() if one.state.running]
+        running = [one for one in self.registry.list_all() if one.state.running]
         for container in running:
             self.restarts.hold(container.id)
         uses = map_dependencies(running, self.registry.find)

@@ -38,7 +38,7 @@ class VolumeMounts(ContainerVerb, kw_only=True):
             return
         busy = {
             point.name
-            for other in self.registry.list()
+            for other in self.registry.list_all()
             if other.id != container.id and other.state.pid
             for point in _list_volumes(other)
         }

@@ -6,12 +6,12 @@ from msgspec.structs import replace
 
 from sampan.engine.containers.create import ports
 from sampan.engine.containers.create.links import describe_link
+from sampan.engine.containers.features import Features, hide_own_ports
 from sampan.engine.containers.record import Container, RunState
 from sampan.engine.containers.run.dependencies import find_network_owner
 from sampan.engine.containers.run.rootfs import RootFilesystems
 from sampan.engine.containers.verb import ContainerVerb
 from sampan.engine.containers.views.parts import health_view, mount_views, network_views
-from sampan.engine.domains.targets import list_shown_ports
 from sampan.engine.images.platforms import find_manifest
 from sampan.errors import NotFound
 from sampan.lib.go import gotime
@@ -38,6 +38,7 @@ class Inspector(ContainerVerb, kw_only=True):
     images: ImageStore
     exec_ids: Callable[[ContainerId], list[str]]
     apparmor_supported: bool = False
+    features: Features = ()
 
     async def inspect(self, text: str, *, size: bool = False) -> ContainerInspect:
         """Raises NoSuchContainer."""
@@ -46,7 +47,7 @@ class Inspector(ContainerVerb, kw_only=True):
             # as dockerd: cAdvisor asks when a control group appears, and again only after a minute
             await starts.until(lambda: container.id not in starts, START_S)
             container = self.registry.get(text)
-        view = self._describe(container)
+        view = self._describe(hide_own_ports(self.features, container))
         return await self.workers.run(self._add_stored, view, container, size)
 
     def sizes(self, container: Container) -> tuple[int, int]:
@@ -158,7 +159,7 @@ def network_settings(container: Container) -> NetworkSettingsView:
     return NetworkSettingsView(
         SandboxID=container.id if container.sandbox else "",
         SandboxKey=container.sandbox,
-        Ports=ports.describe_bindings(list_shown_ports(container), declared),
+        Ports=ports.describe_bindings(container.ports, declared),
         EndpointID=bridge.EndpointID,
         Gateway=bridge.Gateway,
         GlobalIPv6Address=bridge.GlobalIPv6Address,

@@ -11,15 +11,16 @@ from msgspec import field
 from msgspec.structs import replace
 
 from sampan.engine.containers.create import ports
+from sampan.engine.containers.features import Features, hide_own_ports
+from sampan.engine.containers.kinds import TASK
 from sampan.engine.containers.record import AFTER, HEALTH_NONE, Container
 from sampan.engine.containers.verb import ContainerVerb
 from sampan.engine.containers.views.parts import format_status
 from sampan.engine.containers.views.rows import ContainerRow, summarise_row
-from sampan.engine.domains.targets import list_shown_ports
 from sampan.engine.images.platforms import find_manifest
 from sampan.errors import InvalidArgument, NotFound
 from sampan.lib.go import gotime
-from sampan.lib.labels import COMPOSE, TASK_LABEL
+from sampan.lib.labels import COMPOSE
 from sampan.oci.digest import Digest
 from sampan.store.images import ImageStore
 from sampan.wire.container_views import ContainerSummary
@@ -36,9 +37,9 @@ _FACTS: dict[str, Callable[[Container], Iterable[object]]] = {
     "status": lambda one: [one.state.status],
     "health": lambda one: [one.state.health.status if one.state.health else HEALTH_NONE],
     "exited": lambda one: [one.state.exit_code] if one.state.status == "exited" else [],
-    "publish": lambda one: [(port.host_port, port.proto) for port in list_shown_ports(one)],
+    "publish": lambda one: [(port.host_port, port.proto) for port in one.ports],
     "expose": lambda one: ports.list_exposed(one.config, one.host),
-    "is-task": lambda one: ["true", "1"] if TASK_LABEL in one.own_labels else ["false", "0"],
+    "is-task": lambda one: ["true", "1"] if one.kind is TASK else ["false", "0"],
     "isolation": lambda _: ["default", "process"],  # the other kinds are Windows'
     "volume": lambda one: [
         text
@@ -59,6 +60,7 @@ class Lister(ContainerVerb, kw_only=True):
 
     images: ImageStore
     sizes: Callable[[Container], tuple[int, int]]
+    features: Features = ()
     _manifests: dict[Digest, OciDescriptor | None] = field(default_factory=dict)
 
     async def list(self, filters: Filters, *, everything: bool = False) -> Summaries:
@@ -76,9 +78,10 @@ class Lister(ContainerVerb, kw_only=True):
         tests = [await self._compile(key, filters) for key in filters.values]
         stopped = everything or limit > 0 or "status" in filters or "exited" in filters
         found: list[Container] = []
-        for container in reversed(_show_updates(self.registry.list())):
+        for stored in reversed(_show_updates(self.registry.list(), self.registry.list_halves())):
             if limit > 0 and len(found) == limit:
                 break
+            container = hide_own_ports(self.features, stored)
             if (stopped or container.state.running) and all(test(container) for test in tests):
                 found.append(container)
         sizes = (
@@ -212,15 +215,12 @@ def _matches(patterns: Iterable[str], text: str) -> bool:
     return False
 
 
-def _show_updates(containers: Sequence[Container]) -> Sequence[Container]:
-    """Leave out the hidden halves of updates, which proxies must not find.
-
-    A container that has made room for its successor is restarting, or paused if that is.
-    """
-    shown = {one.id: one for one in containers if not one.succession}
-    for new in containers:
-        old = shown.get(new.succession.other) if new.succession else None
-        if old and new.succession and new.succession.role == AFTER and not old.state.pid:
+def _show_updates(containers: Sequence[Container], halves: Sequence[Container]) -> list[Container]:
+    """Show a container that has made room for its successor as restarting, or paused if that is."""
+    shown = {container.id: container for container in containers}
+    for new in halves:
+        old = shown.get(new.part.other)
+        if old and new.part.role == AFTER and not old.state.pid:
             state = new.state if new.state.paused else replace(old.state, restarting=True)
             shown[old.id] = replace(old, state=state)
     return list(shown.values())

@@ -5,7 +5,6 @@ from typing import NamedTuple
 from sampan.engine.containers.create import ports
 from sampan.engine.containers.record import Container
 from sampan.engine.containers.views import parts as views
-from sampan.engine.domains.targets import list_shown_ports
 from sampan.lib.units import NANOS
 from sampan.wire.container_views import (
     ContainerSummary,
@@ -63,7 +62,7 @@ def _summarise_health(container: Container) -> HealthSummary:
 def _list_ports(container: Container) -> list[Port]:
     if not container.sandbox:
         return []
-    shown = list_shown_ports(container)
+    shown = container.ports
     published = {(port.container_port, port.proto) for port in shown}
     found = [
         Port(

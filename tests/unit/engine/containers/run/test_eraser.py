@@ -3,6 +3,7 @@ from unittest.mock import AsyncMock
 from sampan.engine.containers.io.attach_hub import AttachHub
 from sampan.engine.containers.record import MountPoint
 from sampan.engine.containers.run.eraser import Eraser
+from sampan.engine.trash.keeper import TrashKeeper
 from sampan.engine.volumes import Volumes
 from sampan.lib.concurrency.workers import Workers
 from sampan.store.metadata import Documents
@@ -16,7 +17,8 @@ async def test_a_volume_stays_for_a_container_that_is_just_being_made(
     events = shared["events"]
     store = VolumeStore(documents=Documents(database, "volume"), root=tmp_path / "volumes")
     volumes = Volumes(store=store, users=registry, events=events, workers=Workers())
-    eraser = Eraser(**shared, hub=AttachHub(), rootfs=AsyncMock(), volumes=volumes, trash=None)
+    keeper = TrashKeeper(**shared, trash=None, volumes=volumes)
+    eraser = Eraser(**shared, hub=AttachHub(), rootfs=AsyncMock(), volumes=volumes, keeper=keeper)
     names = [(await volumes.ensure(None, owner="first")).name for _ in range(2)]
     points = tuple(MountPoint("volume", f"/{name}", name=name, own=True) for name in names)
     first = container(mounts=points)

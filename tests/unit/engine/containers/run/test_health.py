@@ -33,7 +33,7 @@ async def test_probes_go_on_when_the_machine_is_short_of_something(registry, mon
     await registry.add(one)
     monkeypatch.setattr(Documents, "put", Mock(side_effect=OSError(28, "No space left on device")))
     probes, events = Probes(), EventLog()
-    unused = {"live": LiveContainers(), "paths": None, "workers": None}
+    unused = {"live": LiveContainers(), "paths": None, "workers": None, "get_reactions": None}
     checks = HealthChecks(
         registry=registry, execs=probes, events=events, background=background, **unused
     )

@@ -2,8 +2,8 @@ import itertools
 
 import msgspec
 
+from sampan.engine.containers.create.own_settings import read_own_settings, subtract_image
 from sampan.engine.containers.create.resolve import argv, merge_config
-from sampan.engine.definitions.own_settings import read_own_settings, subtract_image
 from sampan.oci.image_config import HealthSpec, ImageRunConfig
 from sampan.wire.containers import ContainerConfig, CreateRequest, HealthConfig
 

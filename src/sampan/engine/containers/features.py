@@ -1,0 +1,85 @@
+"""The one way by which a feature takes part in a container's creation and in its runs.
+
+The wiring hands the features to the core, which knows none of them (daemon/containers.py). A
+feature overrides the steps that it needs:
+
+    create    adapt -> admit
+    start     claim -> (root, volumes, networks with `list_port_requests`) -> acquire
+    end       release, also after a start that failed at any step
+"""
+
+from collections.abc import Sequence
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from sampan.engine.containers.create.mounts import MountPlan
+from sampan.engine.containers.create.ports import list_port_requests
+from sampan.engine.containers.record import Container, MountPoint
+from sampan.engine.containers.verb import ContainerVerb
+from sampan.network.model import PortRequest, PublishedPort, SandboxEndpoint
+from sampan.wire.containers import CreateRequest
+
+
+class RunSetting(Struct, frozen=True):
+    """The mounts of a run that is about to begin, and its endpoint for published ports."""
+
+    mounts: tuple[MountPoint, ...]
+    outward: SandboxEndpoint | None
+
+
+class ContainerFeature(ContainerVerb):
+    """The base of all features. A step that raises refuses the creation or the start."""
+
+    async def adapt(self, request: CreateRequest) -> tuple[CreateRequest, list[str]]:
+        """Return the request that counts, and warnings."""
+        return request, []
+
+    async def admit(
+        self,
+        container: Container,
+        plans: Sequence[MountPlan],
+        warnings: list[str],
+        *,
+        is_restored: bool,
+    ) -> tuple[Container, list[str]]:
+        """Check a planned container; return its record, and the warnings that still hold."""
+        return container, warnings
+
+    def claim(self, container: Container) -> None:
+        """Reserve what no other container may have while this one runs."""
+
+    def list_port_requests(self, container: Container) -> list[PortRequest]:
+        """Return the ports to publish beside those of the user."""
+        return []
+
+    def list_shown_ports(self, container: Container) -> tuple[PublishedPort, ...]:
+        """Return the published ports without those of this feature."""
+        return container.ports
+
+    async def acquire(self, container: Container, run: RunSetting) -> RunSetting:
+        """Check or change a run whose volumes are mounted and whose networks are joined."""
+        return run
+
+    def release(self, container: Container) -> None:
+        """Give back what `claim` and `acquire` took. Idempotent."""
+
+
+Features = Sequence[ContainerFeature]
+
+
+def list_all_requests(features: Features, container: Container) -> list[PortRequest]:
+    """Return the ports to publish for a container: the user's, and those of the features."""
+    requests = list(list_port_requests(container.config, container.host))
+    for feature in features:
+        requests += feature.list_port_requests(container)
+    return requests
+
+
+def hide_own_ports(features: Features, container: Container) -> Container:
+    """Return the record as clients see it, without the ports that features have published."""
+    for feature in features if container.ports else ():
+        shown = feature.list_shown_ports(container)
+        if shown != container.ports:
+            container = replace(container, ports=shown)
+    return container

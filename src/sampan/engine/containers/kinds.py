@@ -1,0 +1,80 @@
+"""The kinds of containers, what our features do with each, and the key of a container's service.
+
+Each container has exactly one kind. A feature asks the kind's row, and never a container's labels:
+a new kind is a row here, and a new feature a column. Pure.
+"""
+
+from collections.abc import Mapping
+
+from msgspec import Struct
+
+from sampan.lib.labels import BACKUP_TRIAL, COMPOSE, TASK_LABEL
+
+JOB_LABEL = "com.docker.job.id"
+PROJECT_LABEL = f"{COMPOSE}project"
+SERVICE_LABEL = f"{COMPOSE}service"
+TRIAL_NAME = "sampan-restore-test"  # begins the names of all that the restore test makes
+
+_ONE_OFF_LABEL = f"{COMPOSE}oneoff"
+_SWARM_SERVICE_LABEL = "com.docker.swarm.service.name"
+
+
+class ContainerKind(Struct, frozen=True):
+    """One row of the table of kinds."""
+
+    name: str
+    is_saved: bool  # backups have its definition, and the engine may stop it and start it again
+    are_data_saved: bool  # backups have its volumes and bind mounts
+    is_trashed: bool  # a client's removal moves it to the trash
+    is_updated: bool  # an update may replace it
+    is_alerted: bool  # its own failure is a problem
+    has_domain: bool  # it serves the names of its label
+
+
+# fmt: off
+#                                                   saved  data   trash  update alert  domain
+ORDINARY        = ContainerKind("ordinary",         True,  True,  True,  True,  True,  True)
+PASSING         = ContainerKind("run --rm",         False, True,  False, False, False, True)
+ONE_OFF         = ContainerKind("compose run",      True,  True,  True,  False, True,  False)
+PASSING_ONE_OFF = ContainerKind("compose run --rm", False, True,  False, False, False, False)
+TASK            = ContainerKind("swarm's task",     False, True,  False, False, True,  True)
+JOB_RUN         = ContainerKind("job's run",        False, True,  True,  False, False, True)
+TRIAL           = ContainerKind("restore test",     False, False, False, False, False, False)
+HALF            = ContainerKind("hidden half",      False, True,  False, False, False, True)
+# fmt: on
+
+
+def choose_kind(
+    labels: Mapping[str, str], *, removes_itself: bool = False, is_half: bool = False
+) -> ContainerKind:
+    """Return the kind of a container, given the labels that its creator set."""
+    if is_half:
+        return HALF
+    if BACKUP_TRIAL in labels:
+        return TRIAL
+    if TASK_LABEL in labels:
+        return TASK
+    if JOB_LABEL in labels:
+        return JOB_RUN
+    if labels.get(_ONE_OFF_LABEL) == "True":
+        return PASSING_ONE_OFF if removes_itself else ONE_OFF
+    return PASSING if removes_itself else ORDINARY
+
+
+def name_service(labels: Mapping[str, str], name: str) -> str:
+    """Return the key that a container shares with its replicas and its replacements.
+
+    That is `PROJECT/SERVICE`, `job NAME`, the name of a swarm's service, or else its own name.
+    """
+    kind = choose_kind(labels)
+    if kind is JOB_RUN:
+        job = name.removeprefix("job-").rsplit("-", 2)[0]  # the runs are job-NAME-NUMBER-ID
+        return f"job {job}"
+    if kind is ORDINARY and PROJECT_LABEL in labels and SERVICE_LABEL in labels:
+        return join_service(labels[PROJECT_LABEL], labels[SERVICE_LABEL])
+    return labels.get(_SWARM_SERVICE_LABEL) or name
+
+
+def join_service(project: str, service: str) -> str:
+    """Return the key of a Compose project's service."""
+    return f"{project}/{service}"

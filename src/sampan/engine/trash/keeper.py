@@ -1,0 +1,43 @@
+"""The trash's part in a container's removal: the `ContainerKeeper` of containers/run/eraser.py."""
+
+from collections.abc import Awaitable, Callable
+from contextlib import AbstractContextManager, suppress
+
+from sampan.engine.containers import record
+from sampan.engine.containers.kinds import HALF
+from sampan.engine.containers.record import Container
+from sampan.engine.containers.verb import ContainerVerb
+from sampan.engine.trash.rules import CONTAINER, find_client, removing_for
+from sampan.engine.trash.store import Trash, plan_entry
+from sampan.engine.volumes import VolumeInUse, Volumes
+
+
+class TrashKeeper(ContainerVerb, kw_only=True):
+    trash: Trash
+    volumes: Volumes
+
+    async def keep(self, container: Container, commit: Callable[[], Awaitable[None]]) -> bool:
+        images = {container.image_id, *(point.image_id for point in container.mounts)} - {""}
+        labels = container.own_labels
+        entry = plan_entry(CONTAINER, container.id, container, labels, images=tuple(images))
+        if entry is None or not container.kind.is_trashed:
+            await commit()
+            return False
+        async with self.trash.receiving({entry: record.encode(container)}) as kept:
+            await commit()
+        return bool(kept)
+
+    def sharing_fate(self, container: Container) -> AbstractContextManager[None]:
+        # A hidden half has the volumes of the container that its client has removed with it.
+        is_kept = container.kind.is_trashed or container.kind is HALF
+        return removing_for(find_client(container.own_labels) if is_kept else "")
+
+    async def settle(self) -> set[str]:
+        store = self.volumes.store
+        await self.workers.run(self.trash.settle, self.registry, store)
+        owners = await self.workers.run(store.list_owners) if self.trash.claimed() else {}
+        for name, owner in owners.items():
+            if entry := self.trash.find(owner):
+                with removing_for(entry.client), suppress(VolumeInUse):
+                    await self.volumes.remove(name)
+        return self.trash.claimed()
