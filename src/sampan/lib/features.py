@@ -12,6 +12,8 @@ ROLLING_UPDATES = "rolling-updates"  # with a project's history
 AUTO_UPDATES = "auto-updates"
 BACKUPS = "backups"
 BACKUP_CHOICES = "backup-choices"  # include, exclude, max-dump, plans; projects and paths restored
+# `backup files`, patterns in --exclude; restore --unguarded, --swarm, by date and into a folder
+BACKUP_FILES = "backup-files"
 DATA_ROLLBACK = "data-rollback"  # snapshots that belong to a change, and the way back to them
 DOMAINS = "domains"
 RECORDER = "recorder"
@@ -34,7 +36,7 @@ _EARLIER = {
     "Docker/29.10.1+sampan0-2-0 (linux)": _OF_0_2,
 }
 
-FEATURES = (*_OF_0_2,)  # of this engine
+FEATURES = (*_OF_0_2, BACKUP_FILES)  # of this engine
 
 
 def read_features(headers: dict[str, str]) -> frozenset[str]:

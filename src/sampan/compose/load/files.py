@@ -35,6 +35,7 @@ class ProjectFiles(LightRecord, frozen=True):
     environment: dict[str, str]
     env_files: tuple[str, ...]
     warnings: tuple[str, ...]
+    read_env_files: tuple[str, ...]  # absolute, with each `.env`
 
 
 class FileChoices(LightRecord, frozen=True, kw_only=True):
@@ -65,13 +66,17 @@ class FileChoices(LightRecord, frozen=True, kw_only=True):
             return Path(*self.make_absolute([self.project_directory]))
         return next((Path(file).parent for file in files if file != "-"), self.base)
 
-    def add_variables(self, variables: Mapping[str, str], files: Sequence[str]) -> dict[str, str]:
-        """Return `variables` plus what the env files, or else the directory's `.env`, add."""
+    def find_env_files(self, variables: Mapping[str, str], files: Sequence[str]) -> tuple[str, ...]:
+        """Return the paths of the env files, or else of the directory's `.env` if it has one."""
         paths = self.make_absolute(self.list_env_files())
         if not paths and not BOOLEANS.get(variables.get("COMPOSE_DISABLE_ENV_FILE", "")):
             default = self.choose_directory(self.make_absolute(files)) / ".env"
             paths = (str(default),) if default.is_file() else ()
-        return {**read_env_files(paths, variables), **variables}
+        return paths
+
+    def add_variables(self, variables: Mapping[str, str], files: Sequence[str]) -> dict[str, str]:
+        """Return `variables` plus what the env files add."""
+        return {**read_env_files(self.find_env_files(variables, files), variables), **variables}
 
 
 def find_project_files(given: FileChoices) -> ProjectFiles:
@@ -80,19 +85,23 @@ def find_project_files(given: FileChoices) -> ProjectFiles:
         refuse_remote(file)
     found = given.make_absolute(given.files)
     warnings: list[str] = []
-    variables = given.add_variables({"PWD": str(given.base), **given.environment}, found)
+    variables = {"PWD": str(given.base), **given.environment}
+    near_files = given.find_env_files(variables, found)
+    variables = given.add_variables(variables, found)
     if not found and "COMPOSE_FILE" in variables:
         separator = variables.get("COMPOSE_PATH_SEPARATOR") or ":"
         found = given.make_absolute(variables["COMPOSE_FILE"].split(separator))
     found = found or _search(given.choose_directory(found), warnings)
     if not found:
         raise NotFound("no configuration file provided: not found")
+    own_files = given.find_env_files(variables, found)
     variables = given.add_variables(variables, found)
     for file in found:
         if file != "-" and not Path(file).exists():
             raise FileMissing(f"open {file}: no such file or directory")
     directory = given.choose_directory(found)
-    return ProjectFiles(found, directory, variables, given.list_env_files(), tuple(warnings))
+    read = (*near_files, *own_files)
+    return ProjectFiles(found, directory, variables, given.list_env_files(), tuple(warnings), read)
 
 
 def _search(start: Path, warnings: list[str]) -> tuple[str, ...]:

@@ -22,6 +22,7 @@ class Included(LightRecord, frozen=True):
     files: tuple[str, ...]
     directory: FilePath
     environment: Mapping[str, str]
+    env_files: tuple[str, ...]
 
 
 LoadModel = Callable[[Included], dict[str, Any]]
@@ -81,7 +82,7 @@ def _read_entry(
         added = read_env_files(env_files, environment)
     except FileMissing as error:
         raise BadKey(place, error.message, whole=True) from error
-    return Included(tuple(files), home, {**added, **environment})
+    return Included(tuple(files), home, {**added, **environment}, tuple(env_files))
 
 
 def _add(source: dict[str, Any], target: dict[str, Any], place: tuple[str, ...]) -> None:

@@ -7,7 +7,9 @@ Each step is a module of its own and pure but for the files it reads; this one o
 order. Everything that is wrong with a file raises a `ComposeError` with file, line and key.
 """
 
+import os
 from collections.abc import Mapping, Sequence
+from pathlib import Path
 from typing import Any
 
 from sampan.compose.load.consistency import check_project
@@ -110,13 +112,30 @@ def load_project(options: LoadOptions) -> Project:
             *list_label_warnings(replace(project, services=services)),
         ),
         version=loaded.notes.version,
+        source_files={
+            name: _list_source_files(project, service, loaded.notes)
+            for name, service in project.services.items()
+        },
     )
+
+
+def _list_source_files(project: Project, service: ComposeService, notes: Notes) -> tuple[str, ...]:
+    """Return the absolute paths of the files from which a service's containers are made."""
+    paths = {*notes.files, *service.label_file}
+    paths.update(file.path for file in service.env_file if Path(file.path).is_file())
+    for known, references in (
+        (project.secrets, service.secrets),
+        (project.configs, service.configs),
+    ):
+        paths.update(known[use.source].file for use in references if use.source in known)
+    return tuple(sorted({os.path.normpath(path) for path in paths if path.startswith("/")}))
 
 
 def load_tree(options: LoadOptions) -> LoadedTree:
     """Load the files into one canonical tree, which may still contain variables."""
     places = find_project_files(options)
     notes = Notes()
+    notes.files.update(places.read_env_files)
     for warning in places.warnings:
         notes.warn(warning)
     settings = TreeOptions(

@@ -36,6 +36,7 @@ class Notes:
     def __init__(self) -> None:
         self.version = ""  # the obsolete key `version`, which stacks still use
         self.contents: dict[tuple[str, str], str] = {}  # see TreeLoader._load_included
+        self.files: set[str] = set()  # the Compose files and env files that were read
         self._documents: list[YamlDocument] = []
         self._warnings: dict[str, None] = {}
 
@@ -127,6 +128,7 @@ class TreeLoader:
     def _note_documents(self, file: str) -> list[YamlDocument]:
         """Return a file's YAML documents, and register them for locating errors."""
         documents = self.documents(file)
+        self._notes.files.add(file)
         for document in documents:
             self._notes.add(document)
         return documents
@@ -216,6 +218,7 @@ class TreeLoader:
 
     def _load_included(self, included: Included, trail: tuple[str, ...]) -> dict[str, Any]:
         """Load an included project, and note the values that its secrets and configs have there."""
+        self._notes.files.update(included.env_files)
         tree = self.load(included.files, included.directory, included.environment, trail)
         for kind in ("secrets", "configs"):
             for name, value in (tree.get(kind) or {}).items():

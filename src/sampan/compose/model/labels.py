@@ -8,6 +8,7 @@ was made to take another one's place, and `SLUG` a one-off one.
 from collections.abc import Mapping
 
 from sampan.compose.model.model import ComposeService, Project
+from sampan.lib.jsontext import encode
 
 PREFIX = "com.docker.compose."
 PROJECT = f"{PREFIX}project"
@@ -20,6 +21,7 @@ IMAGE = f"{PREFIX}image"
 CONFIG_FILES = f"{PREFIX}project.config_files"
 WORKING_DIR = f"{PREFIX}project.working_dir"
 ENVIRONMENT_FILE = f"{PREFIX}project.environment_file"
+SOURCE_FILES = f"{PREFIX}project.sampan_files"  # ours: a JSON array of paths, for backups
 VERSION = f"{PREFIX}version"
 REPLACE = f"{PREFIX}replace"
 SLUG = f"{PREFIX}slug"
@@ -74,6 +76,8 @@ def make_container_labels(
     }
     if project.env_files:
         labels[ENVIRONMENT_FILE] = ",".join(map(str, project.env_files))
+    if files := project.source_files.get(service.name):
+        labels[SOURCE_FILES] = encode(list(files))
     if image:
         labels[IMAGE] = image
     if slug:

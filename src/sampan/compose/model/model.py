@@ -227,6 +227,7 @@ class Project(BaseRecord, frozen=True, kw_only=True):
     working_dir: Path
     files: tuple[str, ...] = ()  # absolute (or `-`), in the order in which they were merged
     env_files: tuple[str, ...] = ()  # those given by option, as given; not the default `.env`
+    source_files: Mapping[str, tuple[str, ...]] = {}  # by service: all files that define it
     environment: Mapping[str, str] = {}  # what interpolation saw
     services: Mapping[str, ComposeService] = {}
     jobs: Mapping[str, ComposeService] = {}
