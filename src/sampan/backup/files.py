@@ -2,7 +2,6 @@
 
 import os
 from collections.abc import Sequence
-from contextlib import suppress
 from pathlib import Path
 
 from msgspec.structs import replace
@@ -10,13 +9,15 @@ from msgspec.structs import replace
 from sampan.backup import placing
 from sampan.backup.model import BackupIndex, SavedTree, select_outermost
 from sampan.backup.output import send
-from sampan.backup.parents import make_parents, note_parents
+from sampan.backup.parents import make_parents, note_parents, resolve_saved, resolve_typed
 from sampan.backup.scanning import scan_tree
 from sampan.backup.session import BackupSession, locate_data
+from sampan.backup.staging import fetch_trees
+from sampan.backup.targets import SavedTarget, find_target
 from sampan.engine.backups.model import BackupRequest
-from sampan.engine.backups.sources import find_folder, is_within
+from sampan.engine.backups.sources import find_folder, is_within, list_mounted
 from sampan.engine.definitions.model import EngineDefinitions
-from sampan.errors import Conflict, InvalidArgument, NotFound
+from sampan.errors import Conflict
 from sampan.volumes.model import LocalVolume
 from sampan.volumes.snapshots import DATA, VolumeSnapshots, name_replaced
 from sampan.wire import codec
@@ -27,27 +28,34 @@ class FileRestorer:
     """Restores trees. `verdicts` tells by their saved paths whether they have their data now."""
 
     def __init__(self, session: BackupSession, index: BackupIndex, request: BackupRequest) -> None:
-        self._session, self._index, self._request = session, index, request
-        self._root = session.work.parent.parent.resolve()
+        self._session = session
+        self._index = index
+        self._request = request
+        self._root = Path(locate_data(session.client).data_root)
         self.verdicts: dict[str, bool] = {}
 
     def restore_trees(self, trees: Sequence[SavedTree]) -> None:
         """Restore the trees that have no data here, with `replace` the others too; of a tree that
         stays as it is, try the inner ones. A failure is the problem of the tree's title.
         """
-        session, wanted = self._session, []
+        session = self._session
+        wanted = []
         for tree in trees:
             with session.attempt(tree.title):
-                wanted += [tree] if self._is_wanted(tree) else []
+                if self._is_wanted(tree):
+                    wanted.append(tree)
         with session.attempt(*(tree.title for tree in wanted)):
-            places = placing.fetch_trees(session, [(one, self._locate(one)) for one in wanted])
+            places = self._fetch([(tree, self._locate(tree)) for tree in wanted])
             for tree, place in zip(wanted, places, strict=True):
                 with session.attempt(tree.title):
                     self._put(tree, place)
-        failed = [one for one in trees if one.title in session.problems]
-        self.verdicts |= {one.path: not (one.flaw or one in failed) for one in trees}
-        rest = [one for one in trees if one not in wanted or one in failed]
-        if inner := [tree.narrow(one) for tree in rest for one in tree.inner]:
+        inner: list[SavedTree] = []
+        for tree in trees:
+            has_failed = tree.title in session.problems
+            self.verdicts[tree.path] = not (tree.flaw or has_failed)
+            if has_failed or tree not in wanted:
+                inner += map(tree.narrow, tree.inner)
+        if inner:
             self.restore_trees(select_outermost(inner))
 
     def check_replaceable(self) -> None:
@@ -60,24 +68,41 @@ class FileRestorer:
         target = self._locate(tree)
         if not target.exists():
             return True
-        if not self._request.replace and not (target / placing.UNFINISHED).exists():
-            ignored = tree.list_excluded(target) + placing.list_own_entries(target)
-            here = scan_tree(str(target), ignored)
-            is_less = 2 * here.entries < tree.entries or 2 * here.size_bytes < tree.size_bytes
-            if here.has_data and is_less and target.is_dir() and not tree.engine_file:
-                raise Conflict("it has less than half of the backup's data: use --replace")
-            is_same = (here.entries, here.size_bytes) == (tree.entries, tree.size_bytes)
-            is_empty = here.entries == 1 and target.is_dir() and not self._list_users(target)
-            if here.has_data or (is_same and not is_empty):
-                send(text=f"Kept {tree.title}: it exists")
-                return False
+        is_unfinished = os.path.lexists(target / placing.UNFINISHED)
+        if not self._request.replace and not is_unfinished and self._is_kept(tree, target):
+            send(text=f"Kept {tree.title}: it exists")
+            return False
         self._check_idle(target)
         return True
 
+    def _is_kept(self, tree: SavedTree, target: Path) -> bool:
+        here = scan_tree(str(target), tree.list_excluded(target) + placing.list_own_entries(target))
+        if here.has_data:
+            is_less = 2 * here.entries < tree.entries or 2 * here.size_bytes < tree.size_bytes
+            if is_less and target.is_dir() and not tree.engine_file:
+                raise Conflict("it has less than half of the backup's data: use --replace")
+            return True
+        if here.entries == 1 and target.is_dir() and not self._list_users(target):
+            return False  # an empty folder gets its owner and mode
+        return (here.entries, here.size_bytes) == self._measure(tree)
+
+    def _measure(self, tree: SavedTree) -> tuple[int, int]:
+        """Return a saved tree's entries and bytes. The first release didn't note them."""
+        if self._index.version > 1:
+            return tree.entries, tree.size_bytes
+        files = self._session.restic.list_files(tree.snapshot, tree.stored, is_recursive=True)
+        counted = [file for file in files if file.type in {"file", "dir"}]
+        return len(counted), sum(file.size for file in counted)
+
     def _locate(self, tree: SavedTree) -> Path:
-        """Return the tree's path on this machine. Raises Conflict for a volume elsewhere."""
+        """Return the tree's path on this machine, which is free of links.
+
+        Raises Conflict for a volume elsewhere, and LinkRefused.
+        """
+        if tree.engine_file:
+            return (self._root / tree.engine_file).resolve()
         if not tree.volume:
-            return self._root / tree.engine_file if tree.engine_file else Path(tree.path).resolve()
+            return resolve_saved(tree.path)
         found = self._session.client.find(f"/volumes/{tree.volume}")
         volume = codec.convert(found or {}, VolumeView)
         if find_folder(volume.Options) != "":
@@ -100,11 +125,18 @@ class FileRestorer:
             hint = "stop them first, or restore a copy with --as NAME"
             raise Conflict(f"{target} is in use by running containers: {users}", hint=hint)
 
+    def _fetch(self, wanted: Sequence[tuple[SavedTree, Path]]) -> list[Path]:
+        """Fetch the trees to where no running container can change them."""
+        engine = locate_data(self._session.client)
+        running = [user for user in engine.users if user.is_running]
+        return fetch_trees(self._session, wanted, list_mounted(engine, running, is_written=True))
+
     def _prepare(self, tree: SavedTree, place: Path) -> Path:
         """Create a fetched tree's volume or its folders, and return its path."""
-        target, index = self._locate(tree), self._index
+        target = self._locate(tree)
+        index = self._index
         if tree.volume:
-            known = [one for one in index.definitions.Volumes if one.Name == tree.volume]
+            known = [volume for volume in index.definitions.Volumes if volume.Name == tree.volume]
             volumes = known or [VolumeCreate(Name=tree.volume)]
             self._session.create(EngineDefinitions(Volumes=volumes))
         elif index.version == 1:  # restic has restored the parents, unless the tree was cloned
@@ -117,69 +149,104 @@ class FileRestorer:
         target = self._prepare(tree, place)
         self._check_idle(target)
         if tree.volume and target.name == DATA and not target.is_mount() and any(target.iterdir()):
-            kept: Path | None = self._swap_volume(tree, place, target)
-        elif kept := placing.put_tree(place, target):
-            send(text=f"Kept its former content as {kept}")
-        for end in tree.excluded if kept else ():
-            with suppress(FileNotFoundError, NotADirectoryError, Conflict):
-                placing.put_part(kept or place, target, end.split("/")[1:], replace=False)
+            self._move_back(tree, self._swap_volume(tree, place, target), target)
+        elif kept := placing.put_tree(self._session.work, place, target, replace=True):
+            self._move_back(tree, kept, target)
+            self._tell_kept(kept)
         send(text=f"Restored {tree.title}")
+
+    def _move_back(self, tree: SavedTree, kept: Path, target: Path) -> None:
+        """Move the paths that backups leave out from the former content into the restored one."""
+        for end in tree.excluded:
+            placing.move_back(kept, target, end.split("/")[1:])
+
+    def _tell_kept(self, kept: Path) -> None:
+        kept = placing.hide_kept(self._session, kept, self._list_mounted())
+        send(text=f"Kept its former content as {kept}")
+
+    def _list_mounted(self, *, is_written: bool = False) -> list[str]:
+        """Return the places that containers mount, on this engine or in the backup."""
+        engine = locate_data(self._session.client)
+        places = list_mounted(engine, engine.users, is_written=is_written)
+        for container in self._index.definitions.Containers:
+            mounts = [mount for mount in container.Mounts if mount.RW or not is_written]
+            trees = [self._index.find_tree(mount.Source) for mount in mounts if mount.Source]
+            places += [tree.path for tree in trees if tree]
+        return places
 
     def _swap_volume(self, tree: SavedTree, place: Path, target: Path) -> Path:
         """Give a volume the fetched files, and keep its own as a snapshot; return that folder."""
         snapshots = VolumeSnapshots(LocalVolume(tree.volume, "local", target, 0))
-        (draft := place.with_name(name := name_replaced())).mkdir(0o700)
+        name = name_replaced()
+        draft = place.with_name(name)
+        draft.mkdir(0o700)
         place.rename(draft / DATA)
         snapshots.add(name, draft)
-        snapshots.exchange(folder := snapshots.get(name).folder)
+        folder = snapshots.get(name).folder
+        snapshots.exchange(folder)
         send(text=f"Kept the former content of {tree.title} as its snapshot {name}")
         return folder / DATA
 
     def restore_target(self) -> None:
-        """Restore the request's `VOLUME`, `VOLUME:FILE` or `/PATH`. Raises NotFound, Conflict."""
+        """Restore the volume, file or folder that the request names. Raises NotFound, Conflict."""
         request = self._request
-        tree, parts = self._find_target()
-        part = (
-            tree.narrow(SavedTree(path="/".join([tree.path, *parts]), stored="")) if parts else tree
-        )
+        saved = find_target(self._session.restic, self._index, request.target)
         if request.rename.startswith("/"):
-            tree, parts = replace(part, path=request.rename, volume="", engine_file=""), []
-        elif request.rename:  # a copy belongs to no project
-            tree = replace(tree, volume=request.rename)
-        target = self._locate(tree).joinpath(*parts)
-        has_data = os.path.lexists(target) and (parts or scan_tree(str(target)).has_data)
-        if has_data and not request.replace:
+            self._restore_to_path(saved)
+            return
+        tree = replace(saved.tree, volume=request.rename) if request.rename else saved.tree
+        if saved.parts:
+            self._restore_part(tree, saved)
+            return
+        target = self._locate(tree)
+        self._check_free(target, request.rename or request.target)
+        self._put(tree, *self._fetch([(tree, target)]))
+
+    def _check_free(self, target: Path, name: str) -> None:
+        has_data = os.path.lexists(target) and scan_tree(str(target)).has_data
+        if has_data and not self._request.replace:
+            raise placing.refuse_overwriting(name)
+        self._check_idle(target)
+
+    def _restore_to_path(self, saved: SavedTarget) -> None:
+        """Restore to the path of `--as`, or into it if it is a folder, as `cp` does.
+
+        A folder's content goes straight into an empty folder.
+        """
+        part = saved.narrow()
+        name = saved.parts[-1] if saved.parts else part.volume or Path(part.path).name
+        target = resolve_typed(self._request.rename, self._list_mounted(is_written=True))
+        is_folder = target.is_dir() or self._request.rename.endswith("/")
+        if is_folder and not (self._has_nothing(target) and self._is_folder(part)):
+            target /= name
+        self._check_free(target, str(target))
+        tree = replace(part, path=str(target), volume="", engine_file="")
+        self._put(tree, *self._fetch([(part, target)]))
+
+    def _has_nothing(self, folder: Path) -> bool:
+        own = placing.list_own_entries(folder)
+        return folder.is_dir() and all(str(entry) in own for entry in folder.iterdir())
+
+    def _is_folder(self, tree: SavedTree) -> bool:
+        files = self._session.restic.list_files(tree.snapshot, tree.stored)
+        return any(file.path == tree.stored and file.type == "dir" for file in files)
+
+    def _restore_part(self, tree: SavedTree, saved: SavedTarget) -> None:
+        """Restore a file or folder in `tree`, with those of its parents that are gone."""
+        request = self._request
+        *folders, name = saved.parts
+        target = resolve_saved(str(self._locate(tree).joinpath(*folders))) / name
+        if os.path.lexists(target) and not request.replace:
             raise placing.refuse_overwriting(request.rename or request.target)
         self._check_idle(target)
-        if not parts:
-            self._put(tree, *placing.fetch_trees(self._session, [(tree, target)]))
-            return
-        [place] = placing.fetch_trees(self._session, [(part, target)])
-        root = self._prepare(tree, fetched := place.parents[len(parts) - 1])
-        if not root.exists():
-            fetched.rename(root)
-        elif kept := placing.put_part(fetched, root, parts, replace=request.replace):
-            send(text=f"Kept its former content beside it, as {kept}")
-        send(text=f"Restored {'/'.join(parts)} in {tree.title}")
-
-    def _find_target(self) -> tuple[SavedTree, list[str]]:
-        """Return the tree that holds the request's target, and the names that lead to it there."""
-        index, target = self._index, self._request.target
-        if target.startswith("/"):
-            names = [name for name in index.aliases if is_within(target, [name])]
-            name = max(names, key=len, default="")
-            path = index.resolve(name) + target.removeprefix(name)
-            tree = index.find_tree(path)
-            if tree and (inner := [one for one in tree.inner if one.path == path]):
-                tree = tree.narrow(inner[0])
-            file = path.removeprefix(tree.path) if tree else ""
-        else:
-            volume, _, file = target.partition(":")
-            tree = next((one for one in index.trees if one.volume == volume), None)
-        parts = [part for part in file.split("/") if part not in {"", "."}]
-        if ".." in parts:
-            raise InvalidArgument(f"invalid path: {file}")
-        if tree is None:
-            hint = "name a volume, a bind mount or a path in one, or a project with --project"
-            raise NotFound(f"the backup has no files of {target}", hint=hint)
-        return tree, parts
+        [place] = self._fetch([(saved.narrow(), target)])
+        fetched = place.parents[len(folders)]
+        root = self._prepare(tree, fetched)
+        parts = placing.shorten_to_missing(root, saved.parts)
+        source = fetched.joinpath(*parts)
+        work = self._session.work
+        if kept := placing.put_tree(work, source, root.joinpath(*parts), replace=request.replace):
+            self._tell_kept(kept)
+        send(text=f"Restored {'/'.join(saved.parts)} in {tree.title}")
+        if request.rename and "." in request.rename:
+            send(warning=f"To get a file instead of a volume, write --as ./{request.rename}")

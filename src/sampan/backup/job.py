@@ -37,8 +37,11 @@ from sampan.errors import InvalidArgument, NotFound, SampanError, Unavailable
 
 class BackupJob:
     def __init__(self, folder: Path, client: Client, request: model.BackupRequest) -> None:
-        self._folder, self._client, self._request = folder, client, request
-        self._work, self._file = folder / "work", folder / "settings.json"
+        self._folder = folder
+        self._client = client
+        self._request = request
+        self._work = folder.resolve() / "work"
+        self._file = folder / "settings.json"
         self._outcome = JobOutcome()
         self._problems: dict[str, str] = {}
 

@@ -1,46 +1,129 @@
-"""Note the folders and links that lead to a saved path, and make those that a machine lacks."""
+"""Reach the paths that a restore writes to, and make the folders and links that lead there.
+
+A container may have put a link anywhere in its mounts, and may do so at any moment. So the way to
+a saved path has only the links that the backup had, and those directly in `/`, such as a /home
+that leads to another disk. Folders are held by descriptors while their entries are changed.
+"""
 
 import os
 import stat
-from contextlib import suppress
+from collections.abc import Collection, Iterator
+from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from sampan.backup.model import SavedParent
-from sampan.linux.beneath import follow_links
+from sampan.engine.backups.sources import is_within
+from sampan.errors import Conflict
+from sampan.linux.beneath import follow_links, open_beneath
+
+_FOLDER = os.O_PATH | os.O_DIRECTORY | os.O_NOFOLLOW
+
+
+class LinkRefused(Conflict):
+    """A link lies on the way to a restore's target, and a container may have made it."""
+
+    def __init__(self, link: Path) -> None:
+        super().__init__(
+            f"{link} is a link that the backup doesn't have: remove it, or restore with --as PATH"
+        )
+
+
+@contextmanager
+def hold_folder(path: Path, *, below: Path = Path("/")) -> Iterator[Path]:
+    """Open a folder without following any link after `below`, and yield a name that stays with
+    this very folder. Raises NotADirectoryError for a link.
+    """
+    held = os.open(below, os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)
+    try:
+        for name in path.relative_to(below).parts:
+            inner = open_beneath(held, name, _FOLDER)
+            os.close(held)
+            held = inner
+        yield Path(f"/proc/self/fd/{held}")
+    finally:
+        os.close(held)
+
+
+def resolve_saved(name: str) -> Path:
+    """Return where a saved path lies on this machine. Raises LinkRefused."""
+
+    def read_link(parts: list[str]) -> str | None:
+        path = Path("/", *parts)
+        link = _find_link(path)
+        if link and len(parts) > 1:
+            raise LinkRefused(path)
+        return link
+
+    return Path("/", *follow_links(name, read_link))
+
+
+def resolve_typed(name: str, writable: Collection[str]) -> Path:
+    """Resolve a path that a user has typed. Raises Conflict for a link in a `writable` folder."""
+
+    def read_link(parts: list[str]) -> str | None:
+        path = Path("/", *parts)
+        link = _find_link(path)
+        if link and is_within(str(path.parent), writable):
+            hint = "if you mean the place to which it leads, name that"
+            raise Conflict(f"{path} is a link in a folder that containers write to", hint=hint)
+        return link
+
+    return Path("/", *follow_links(name, read_link))
+
+
+def _find_link(path: Path) -> str | None:
+    return str(path.readlink()) if path.is_symlink() else None
 
 
 def note_parents(parents: dict[str, SavedParent], name: str, root: Path = Path("/")) -> None:
     """Add to `parents` what the resolution of a path below `root` passes, as far as it exists."""
 
     def note(parts: list[str]) -> str | None:
-        path, key = root.joinpath(*parts), "/".join(["", *parts])
+        path = root.joinpath(*parts)
         found = path.lstat()
-        link = str(path.readlink()) if stat.S_ISLNK(found.st_mode) else ""
+        link = _find_link(path)
         if link or stat.S_ISDIR(found.st_mode):
-            parents[key] = saved = SavedParent(found.st_uid, found.st_gid, found.st_mode, link)
+            saved = SavedParent(found.st_uid, found.st_gid, found.st_mode, link or "")
+            parents["/".join(["", *parts])] = saved
             with suppress(OSError):  # the file system has none
-                for one in () if link else os.listxattr(path):
-                    saved.attributes[one] = os.getxattr(path, one)
-        return link or None
+                for key in () if link else os.listxattr(path):
+                    saved.attributes[key] = os.getxattr(path, key)
+        return link
 
     with suppress(FileNotFoundError):
         follow_links(name, note)
 
 
 def make_parents(parents: dict[str, SavedParent], name: str, *, any_other: bool = True) -> None:
-    """Make a path's missing folders and links as they were, and `any_other` folder as usual."""
+    """Make a path's missing folders and links as they were, and `any_other` folder as usual.
+
+    Raises LinkRefused.
+    """
 
     def make(parts: list[str]) -> str | None:
         path = Path("/", *parts)
         saved = parents.get(str(path), SavedParent(os.geteuid(), os.getegid(), 0o755))
         if not os.path.lexists(path) and (any_other or str(path) in parents):
-            path.symlink_to(saved.link) if saved.link else path.mkdir(0o700)
-            os.chown(path, saved.uid, saved.gid, follow_symlinks=False)
-            for key, value in saved.attributes.items():
-                with suppress(OSError):  # as restic treats those of the files
-                    os.setxattr(path, key, value, follow_symlinks=False)
-            if not saved.link:
-                path.chmod(stat.S_IMODE(saved.mode))
-        return str(path.readlink()) if path.is_symlink() else None
+            with hold_folder(path.parent) as folder:
+                _make_entry(folder / path.name, saved)
+        link = _find_link(path)
+        if link and link != saved.link and len(parts) > 1:
+            raise LinkRefused(path)
+        return link
 
     follow_links(name, make)
+
+
+def _make_entry(path: Path, saved: SavedParent) -> None:
+    """Make a link or a folder in a held folder."""
+    if saved.link:
+        path.symlink_to(saved.link)
+        os.chown(path, saved.uid, saved.gid, follow_symlinks=False)
+        return
+    path.mkdir(0o700)
+    with hold_folder(path, below=path.parent) as made:
+        os.chown(made, saved.uid, saved.gid)
+        for key, value in saved.attributes.items():
+            with suppress(OSError):  # as restic treats those of the files
+                os.setxattr(made, key, value)
+        made.chmod(stat.S_IMODE(saved.mode))

@@ -1,187 +1,175 @@
-"""Fetch saved trees from the repository, and move them into place.
+"""Move fetched files into place by renames, so that nothing is half there.
 
-Files are restored into a folder on their target's file system and then renamed, so nothing is half
-there. A link in the job's folder names each such folder outside it. Nothing is deleted: what gives
-way is renamed to NAME.replaced-TIME.
+Nothing is deleted. What gives way is kept outside the user's data: in the engine's folder
+`backup/replaced`, or in `.sampan-replaced-TIME` at the top of another disk. All paths that come
+here are free of links, and each folder is held while its entries change (parents.py).
 """
 
+import errno
 import os
-import secrets
 import shutil
-from collections.abc import Sequence
+import tempfile
+from collections.abc import Collection, Sequence
 from contextlib import ExitStack, suppress
 from pathlib import Path
 
-from sampan.backup.model import SavedTree
-from sampan.backup.session import BackupSession
-from sampan.engine.trash.rules import compute_reserve_bytes
-from sampan.errors import Conflict, NotFound, Unavailable
-from sampan.lib.units import human_size
+from sampan.backup.output import send
+from sampan.backup.parents import hold_folder
+from sampan.backup.scanning import scan_tree
+from sampan.backup.session import BackupSession, explain
+from sampan.backup.staging import STAGE, NoRoomForFiles, check_room, find_top, note_stage
+from sampan.engine.backups.sources import is_within
+from sampan.errors import Conflict
 from sampan.linux import libc
-from sampan.linux.beneath import open_beneath
-from sampan.linux.mountinfo import find_mount
 from sampan.linux.mounts import list_mounts_below
 from sampan.linux.sync import sync_folder
+from sampan.store.trees.tree_copy import TreeCopy
 from sampan.volumes.folders import remove_folder
-from sampan.volumes.snapshots import name_replaced
+from sampan.volumes.snapshots import REPLACED, name_replaced
 
-_RESERVE_BYTES = 1 << 30  # of a disk, or a twentieth if that is less, stay free for the others
-_FOLDER = os.O_RDONLY | os.O_DIRECTORY
-_STAGE = ".sampan-restore-"
-UNFINISHED = f"{_STAGE}unfinished"  # lies in a mount point while its entries are moved
-
-
-def fetch_trees(session: BackupSession, wanted: Sequence[tuple[SavedTree, Path]]) -> list[Path]:
-    """Restore each tree near its target, and return their places. Raises Unavailable beforehand if
-    they don't fit, and NotFound.
-    """
-    stages: dict[Path, list[SavedTree]] = {}
-    places, token = [], secrets.token_hex(2)
-    for tree, target in wanted:
-        stage = _choose_stage(session.work, target)
-        stages.setdefault(stage, []).append(tree)
-        places.append(stage / f"{token}{tree.snapshot}" / tree.stored.lstrip("/"))
-    for stage, trees in stages.items():
-        _check_room(session, stage, trees)
-    for stage, trees in stages.items():
-        _fetch(session, stage, token, trees)
-    for (tree, _), place in zip(wanted, places, strict=True):
-        if not os.path.lexists(place):
-            raise NotFound(f"the backup doesn't have {tree.title}")
-    return places
-
-
-def _choose_stage(work: Path, target: Path) -> Path:
-    """Return the folder from which a rename reaches `target`: as high up as it can be."""
-    is_mount = find_mount(target).point == str(target)
-    near = next(one for one in (target, *target.parents)[not is_mount :] if one.is_dir()).resolve()
-    point, device = find_mount(near).point, near.stat().st_dev
-    if (point, device) == (find_mount(work).point, work.stat().st_dev):
-        return work
-    above = [one for one in (near, *near.parents) if one.is_relative_to(point)]
-    usable = [one for one in above if one.stat().st_dev == device and os.access(one, os.W_OK)]
-    if not usable:
-        return work
-    for stage in (link.readlink() for link in work.glob("stage-*")):
-        if stage.parent == usable[-1]:
-            return stage
-    token = secrets.token_hex(8)
-    (work / f"stage-{token}").symlink_to(stage := usable[-1] / f"{_STAGE}{token}")
-    stage.mkdir(0o700)
-    return stage
-
-
-def remove_stages(work: Path) -> None:
-    for link in work.glob("stage-*"):
-        remove_folder(link.readlink())
-
-
-def _measure_room(stage: Path) -> int:
-    disk = shutil.disk_usage(stage)
-    return disk.free - min(_RESERVE_BYTES, disk.total // 20)
-
-
-def _check_room(session: BackupSession, stage: Path, trees: list[SavedTree]) -> None:
-    needed_bytes = sum(tree.disk_bytes for tree in trees)
-    holes_bytes = sum(max(tree.size_bytes - tree.disk_bytes, 0) for tree in trees)
-    needed_bytes += holes_bytes if holes_bytes and not session.restic.keeps_holes else 0
-    disk, room_bytes, how = shutil.disk_usage(stage), _measure_room(stage), ""
-    spared_bytes = disk.free - compute_reserve_bytes(disk.total)
-    is_near = needed_bytes > spared_bytes and stage.stat().st_dev == session.work.stat().st_dev
-    if is_near and session.client.get("/trash")["Items"]:
-        room_bytes, how = spared_bytes, " without emptying the trash"
-    if needed_bytes > max(room_bytes, 0):
-        raise Unavailable(
-            f"no room: the files need {human_size(needed_bytes)}, and {stage.parent} can spare "
-            f"{human_size(max(room_bytes, 0))}{how}"
-        )
-
-
-def _fetch(session: BackupSession, stage: Path, token: str, trees: list[SavedTree]) -> None:
-    before_bytes = _measure_room(stage)
-
-    def watch() -> None:
-        if (room_bytes := _measure_room(stage)) < 0:
-            raise Unavailable(f"no room to restore the files in {stage.parent}")
-        session.steps.show(max(before_bytes - room_bytes, 0), sum(one.disk_bytes for one in trees))
-
-    for snapshot in {tree.snapshot for tree in trees}:
-        stored = [tree.stored for tree in trees if tree.snapshot == snapshot]
-        session.restic.restore(snapshot, stored, stage / f"{token}{snapshot}", watch)
-    sync_folder(stage)
-
-
-def _name_kept(name: str) -> str:
-    return f"{name.encode()[:200].decode(errors='ignore')}.{name_replaced()}"
+UNFINISHED = f"{STAGE}unfinished"  # lies in a mount point while its entries are moved
+_KEPT = ".sampan-"  # and the name of the replaced content
 
 
 def list_own_entries(folder: Path) -> list[str]:
     """Return the paths in a folder that are the file system's or a restore's."""
-    return [str(one) for one in (folder / "lost+found", *folder.glob(f"{_STAGE}*"))]
+    own = [folder / "lost+found", *folder.glob(f"{STAGE}*"), *folder.glob(f"{_KEPT}{REPLACED}*")]
+    return list(map(str, own))
 
 
-def put_tree(source: Path, target: Path) -> Path | None:
-    """Move a file or folder to a path whose folder exists; return where the present one is kept."""
-    mounts = list_mounts_below(target)
-    if mounts == [str(target)] and target.is_dir():
-        return _fill_mount(source, target)
-    if mounts:
-        raise Conflict(f"{target} can't be replaced: {mounts[-1]} is mounted")
-    if not os.path.lexists(target) or (source.is_dir() and _is_empty(target)):
-        source.rename(target)
-        return None
-    kept = source.rename(target.with_name(_name_kept(target.name)))
-    libc.exchange(libc.AT_FDCWD, kept, libc.AT_FDCWD, target)
-    return kept
-
-
-def _is_empty(folder: Path) -> bool:
+def is_empty(folder: Path) -> bool:
     return not folder.is_symlink() and folder.is_dir() and not any(folder.iterdir())
-
-
-def _fill_mount(source: Path, target: Path) -> Path | None:
-    """Give a disk of its own the folder's entries and attributes, as it can't be renamed."""
-    own, kept, facts = list_own_entries(target), target / name_replaced(), source.stat()
-    present = [one for one in target.iterdir() if str(one) not in own]
-    (target / UNFINISHED).touch()
-    for entry in present:
-        kept.mkdir(0o700, exist_ok=True)
-        entry.rename(kept / entry.name)
-    for entry in source.iterdir():
-        if str(target / entry.name) not in own:
-            entry.rename(target / entry.name)
-    (target / UNFINISHED).unlink()
-    os.chown(target, facts.st_uid, facts.st_gid)
-    shutil.copystat(source, target)
-    return kept if present else None
-
-
-def put_part(source: Path, target: Path, parts: Sequence[str], *, replace: bool) -> str:
-    """Move a file or folder from one tree into another, with those of its parents that are gone.
-
-    Return the name under which the present one is kept, or "". Raises Conflict without `replace`.
-    """
-    with ExitStack() as stack:
-        for depth, name in enumerate(parts):
-            parent = "/".join(parts[:depth])
-            old, new = _open(stack, source, parent), _open(stack, target, parent)
-            with suppress(FileNotFoundError):
-                os.lstat(name, dir_fd=new)
-                continue
-            os.rename(name, name, src_dir_fd=old, dst_dir_fd=new)
-            return ""
-        if not replace:
-            raise refuse_overwriting("/".join(parts))
-        os.rename(name, kept := _name_kept(name), src_dir_fd=old, dst_dir_fd=new)
-        libc.exchange(new, kept, new, name)
-        return kept
 
 
 def refuse_overwriting(what: str) -> Conflict:
     return Conflict(f"{what} exists", hint="overwrite it with --replace, or use --as NAME")
 
 
-def _open(stack: ExitStack, root: Path, path: str) -> int:
-    descriptor = open_beneath(root, path, _FOLDER)
-    stack.callback(os.close, descriptor)
-    return descriptor
+def put_tree(work: Path, source: Path, target: Path, *, replace: bool) -> Path | None:
+    """Move a file or folder to a path whose folder exists; return where the present one is kept.
+
+    Raises Conflict if there is one and it may not be replaced.
+    """
+    mounts = [] if target.is_symlink() else list_mounts_below(target)
+    is_disk = mounts == [str(target)] and target.is_dir() and source.is_dir()
+    if mounts and not is_disk:
+        raise Conflict(f"{target} can't be replaced: {mounts[-1]} is mounted")
+    with ExitStack() as stack:
+        place = target if is_disk else target.parent
+        folder = stack.enter_context(hold_folder(place))
+        source = _bring_near(stack, work, source, place, folder)
+        if is_disk:
+            return _fill_disk(source, target, folder)
+        entry = folder / target.name
+        if not os.path.lexists(entry) or (source.is_dir() and is_empty(entry)):
+            source.rename(entry)
+            return None
+        if not replace:
+            raise refuse_overwriting(str(target))
+        kept = _make_keep(work, target) / target.name
+        with hold_folder(kept.parent) as keep:
+            source.rename(keep / kept.name)  # so the present content never lies in a stage
+            libc.exchange(libc.AT_FDCWD, keep / kept.name, libc.AT_FDCWD, entry)
+        return kept
+
+
+def _bring_near(stack: ExitStack, work: Path, source: Path, place: Path, held: Path) -> Path:
+    """Return a path of the source from which a rename reaches the held folder `place`.
+
+    A source that was staged on another disk is copied, into a folder that the stack removes.
+    """
+    if not source.is_relative_to(work) or find_top(work, place / "entry") is None:
+        return source
+    wrapper = Path(tempfile.mkdtemp(dir=work))
+    source.rename(wrapper / source.name)
+    near = held / note_stage(work, place, "copy")
+    near.mkdir(0o700)
+    stack.callback(remove_folder, near)
+    copy = stack.enter_context(hold_folder(near, below=held))
+    TreeCopy(wrapper, copy, lambda _: None).run()
+    sync_folder(copy)
+    return copy / source.name
+
+
+def _make_keep(work: Path, target: Path) -> Path:
+    """Make a folder for the target's present content, which a rename reaches."""
+    top = find_top(work, target)
+    keep = top / f"{_KEPT}{name_replaced()}" if top else _name_own_keep(work)
+    keep.mkdir(0o700)
+    return keep
+
+
+def _name_own_keep(work: Path) -> Path:
+    keeps = work.with_name("replaced")
+    keeps.mkdir(0o700, exist_ok=True)
+    return keeps / name_replaced().removeprefix(REPLACED)
+
+
+def _fill_disk(source: Path, target: Path, held: Path) -> Path | None:
+    """Give a disk of its own the folder's entries and attributes, as it can't be renamed."""
+    own = list_own_entries(held)
+    facts = source.stat()
+    present = [entry for entry in held.iterdir() if str(entry) not in own]
+    keep = f"{_KEPT}{name_replaced()}"
+    os.close(os.open(held / UNFINISHED, os.O_CREAT | os.O_NOFOLLOW | os.O_NONBLOCK, 0o600))
+    if present:
+        (held / keep).mkdir(0o700)
+        (held / keep / target.name).mkdir(0o700)
+        with hold_folder(held / keep / target.name, below=held) as kept:
+            for entry in present:
+                entry.rename(kept / entry.name)
+    for entry in source.iterdir():
+        if str(held / entry.name) not in own:
+            entry.rename(held / entry.name)
+    (held / UNFINISHED).unlink()
+    os.chown(held, facts.st_uid, facts.st_gid)
+    shutil.copystat(source, held)
+    return target / keep / target.name if present else None
+
+
+def shorten_to_missing(root: Path, parts: Sequence[str]) -> Sequence[str]:
+    """Return the names that lead to the first entry that is missing below `root`, or all."""
+    for depth in range(len(parts)):
+        if not os.path.lexists(root.joinpath(*parts[:depth])):
+            return parts[:depth]
+    return parts
+
+
+def move_back(kept: Path, target: Path, parts: Sequence[str]) -> None:
+    """Move a path that no backup has from the former content into the restored one, if the former
+    has it and the restored one hasn't.
+    """
+    parts = shorten_to_missing(target, parts)
+    old = kept.joinpath(*parts)
+    new = target.joinpath(*parts)
+    try:
+        with hold_folder(old.parent) as old_folder, hold_folder(new.parent) as new_folder:
+            if not os.path.lexists(new_folder / new.name):
+                (old_folder / old.name).rename(new_folder / new.name)
+    except OSError as error:
+        if error.errno not in {errno.ENOENT, errno.ENOTDIR}:
+            raise
+
+
+def hide_kept(session: BackupSession, kept: Path, mounted: Collection[str]) -> Path:
+    """Move kept content that lies in a `mounted` folder to the data root, if it fits there.
+
+    Return its place.
+    """
+    keep = kept.parent
+    if not keep.name.startswith(_KEPT) or not is_within(str(keep), mounted):
+        return kept
+    own = _name_own_keep(session.work)
+    try:
+        check_room(session, own.parent, scan_tree(str(keep)).disk_bytes)
+        own.mkdir(0o700)
+        with hold_folder(keep) as held:
+            TreeCopy(held, own, lambda _: None).run()
+        sync_folder(own)
+    except (NoRoomForFiles, OSError) as error:
+        remove_folder(own)
+        send(warning=f"Warning: containers see {keep}, as it can't be moved: {explain(error)}")
+        return kept
+    with suppress(FileNotFoundError), hold_folder(keep.parent) as top:
+        remove_folder(top / keep.name)
+    return own / kept.name

@@ -54,6 +54,15 @@ class ResticSnapshot(Struct, dict=True):
         return dict(tag.partition("=")[::2] for tag in self.tags)
 
 
+class ResticFile(Struct):
+    """An entry of a snapshot; its `type` is "file", "dir", "symlink" or the like."""
+
+    path: str = ""
+    type: str = ""
+    size: int = 0
+    mtime: str = ""
+
+
 class _Cause(Struct):
     message: str = ""
     Err: object = 0  # before 0.17, Go's error as it is: an errno if a system call failed
@@ -240,6 +249,15 @@ class Restic:
 
     def read_file(self, snapshot: str, name: str) -> Iterator[bytes]:
         return self._stream(["dump", "--no-lock", snapshot, f"/{name}"])
+
+    def list_files(
+        self, snapshot: str, path: str, *, is_recursive: bool = False
+    ) -> list[ResticFile]:
+        """Return the entry at a path and those in it; nothing if the snapshot lacks it."""
+        depth = ["--recursive"] if is_recursive else []
+        listed = self.run("ls", "--json", "--no-lock", *depth, snapshot, path)
+        files = [msgspec.json.decode(line, type=ResticFile) for line in listed.splitlines()]
+        return [file for file in files if f"{file.path}/".startswith(f"{path}/")]
 
     def restore(self, snapshot: str, paths: Sequence[str], target: Path, watch: Watch) -> None:
         """Restore the paths, each below `target` with its whole path."""

@@ -6,13 +6,14 @@ costs only what depends on it: a container whose data is missing is created, but
 
 import os
 import time
+from contextlib import suppress
 
 from msgspec.structs import replace
 
 from sampan.backup.files import FileRestorer
 from sampan.backup.model import BackupIndex, select_outermost
 from sampan.backup.output import send
-from sampan.backup.parents import make_parents
+from sampan.backup.parents import LinkRefused, make_parents
 from sampan.backup.scanning import scan_tree
 from sampan.backup.session import BackupSession
 from sampan.engine.backups.model import BackupRequest
@@ -86,7 +87,9 @@ class EngineRestorer:
                 session.create(EngineDefinitions(Networks=[network]))
         for name, path in self._index.aliases.items():
             if name != path and self._index.find_tree(path) and os.path.lexists(path):
-                with session.attempt(name):  # the links by which a mount reaches its files
+                # These are the links by which a mount reaches its files. Where one has changed,
+                # `_has_data` keeps the container from starting.
+                with session.attempt(name), suppress(LinkRefused):
                     make_parents(self._index.parents, name, any_other=False)
         due = []
         for one in order_to_create(wanted.Containers):

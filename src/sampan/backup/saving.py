@@ -23,6 +23,7 @@ from sampan.backup.dumps import read_dump
 from sampan.backup.groups import plan_index
 from sampan.backup.model import SavedGroup, SavedTree
 from sampan.backup.output import send
+from sampan.backup.parents import hold_folder
 from sampan.backup.pausing import pause_writers
 from sampan.backup.restic import ResticSnapshot, Watch
 from sampan.backup.scanning import rescan
@@ -182,7 +183,8 @@ class BackupWriter:
             with self._pause(group) as watch:
                 for tree, clone in zip(written, clones, strict=True):
                     clone.mkdir()
-                    TreeCopy(Path(tree.path), clone, lambda _: watch()).run()
+                    with hold_folder(Path(tree.path)) as held:
+                        TreeCopy(held, clone, lambda _: watch()).run()
         except (SampanError, OSError) as error:
             send(warning=f"Warning: {group.name} is read without a clone: {explain(error)}")
             for clone in clones:
@@ -269,7 +271,11 @@ class BackupWriter:
 
 def _can_clone(tree: SavedTree, work: Path) -> bool:
     is_plain = not tree.excluded and not set(list_mounts_below(Path(tree.path))) - {tree.path}
-    return is_plain and can_clone(tree.path, work)
+    try:
+        with hold_folder(Path(tree.path)) as held:
+            return is_plain and can_clone(held, work)
+    except OSError:  # it is a file, or no longer what it was
+        return False
 
 
 def _hash(text: str) -> str:

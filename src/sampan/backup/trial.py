@@ -14,12 +14,13 @@ from msgspec.structs import replace
 from sampan.backup.dumps import DumpFailed, end_dump, read_dump
 from sampan.backup.model import BackupIndex, SavedGroup
 from sampan.backup.output import send
-from sampan.backup.placing import fetch_trees, remove_stages
 from sampan.backup.scanning import scan_tree
-from sampan.backup.session import BackupSession, explain
+from sampan.backup.session import BackupSession, explain, locate_data
+from sampan.backup.staging import fetch_trees, remove_stages
 from sampan.client.api import Client, encode_filters
 from sampan.client.errors import EngineError
-from sampan.engine.backups.sources import PROJECT
+from sampan.engine.backups.sources import PROJECT, list_mounted
+from sampan.engine.containers.kinds import TRIAL_NAME
 from sampan.engine.definitions.model import ContainerDefinition, EngineDefinitions, ResolvedMount
 from sampan.engine.definitions.order import order_to_start
 from sampan.errors import DataLoss, SampanError
@@ -28,7 +29,6 @@ from sampan.linux.beneath import resolve_beneath
 from sampan.store.removal import remove_tree
 from sampan.wire import containers as wire
 
-_NAME = "sampan-restore-test"
 _LABELS = {BACKUP_TRIAL: "true"}
 _READY_S = 300.0
 _STEADY_S = 3.0  # for which a container without a health check or dump must run
@@ -46,7 +46,7 @@ def clean(client: Client, work: Path) -> None:
     if not work.exists():
         return
     end_dump(work)
-    ours = encode_filters({"label": [BACKUP_TRIAL], "name": [f"^/?{_NAME}"]})
+    ours = encode_filters({"label": [BACKUP_TRIAL], "name": [f"^/?{TRIAL_NAME}"]})
     for container in client.get("/containers/json", [("all", "1"), *ours]):
         client.delete(f"/containers/{container['Id']}", [("force", "1"), ("v", "1")])
     for network in client.get("/networks", ours):
@@ -85,14 +85,16 @@ def _try_group(session: BackupSession, index: BackupIndex, group: SavedGroup) ->
     trees = list(dict.fromkeys(filter(None, [*group.trees, *mounted])))
     wanted = [(tree, session.work if tree.volume else Path(tree.path)) for tree in trees]
     sources = {}
-    for tree, place in zip(trees, fetch_trees(session, wanted), strict=True):
+    engine = locate_data(session.client)
+    places = fetch_trees(session, wanted, list_mounted(engine, engine.users))
+    for tree, place in zip(trees, places, strict=True):
         if tree.entries and (found := scan_tree(str(place)).entries) != tree.entries:
             raise DataLoss(
                 f"{found} of the {tree.entries} files and folders of {tree.title} came back"
             )
         sources[tree.path] = str(place)
         if tree.volume:
-            sources[tree.path] = name = f"{_NAME}-{tree.volume}"[:255]
+            sources[tree.path] = name = f"{TRIAL_NAME}-{tree.volume}"[:255]
             made = session.client.post("/volumes/create", body={"Name": name, "Labels": _LABELS})
             place.rename(made["Mountpoint"])
     writers = [
@@ -102,8 +104,8 @@ def _try_group(session: BackupSession, index: BackupIndex, group: SavedGroup) ->
     ]
     if not writers:
         return
-    options = {"com.docker.network.bridge.gateway_mode_ipv4": "isolated"}
-    network = {"Name": _NAME, "Internal": True, "Options": options, "Labels": _LABELS}
+    options = {f"com.docker.network.bridge.gateway_mode_ipv{kind}": "isolated" for kind in "46"}
+    network = {"Name": TRIAL_NAME, "Internal": True, "Options": options, "Labels": _LABELS}
     session.client.post("/networks/create", body=network)
     for old in (one for one in order_to_start(members) if one.Running):
         if reason := explain_untestable(old, index):
@@ -147,7 +149,7 @@ def define_copy(
     host = wire.HostSettings(
         **{key: getattr(request.HostConfig, key) for key in _HARMLESS},
         Mounts=mounts,
-        NetworkMode=_NAME,
+        NetworkMode=TRIAL_NAME,
         LogConfig=wire.LogSettings(Type="json-file"),
     )
     endpoints = (request.NetworkingConfig.EndpointsConfig or {}).values()
@@ -162,10 +164,10 @@ def define_copy(
         ),
         HostConfig=host,
         NetworkingConfig=wire.NetworkingRequest(
-            EndpointsConfig={_NAME: wire.EndpointSettings(Aliases=aliases)}
+            EndpointsConfig={TRIAL_NAME: wire.EndpointSettings(Aliases=aliases)}
         ),
     )
-    return replace(old, Name=f"{_NAME}-{old.Name}", Request=request, Mounts=[])
+    return replace(old, Name=f"{TRIAL_NAME}-{old.Name}", Request=request, Mounts=[])
 
 
 def _copy_mount(old: ResolvedMount, index: BackupIndex, sources: dict[str, str]) -> wire.Mount:

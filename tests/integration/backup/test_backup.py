@@ -166,8 +166,11 @@ def test_a_volume_a_file_and_a_dump_are_restored_and_nothing_is_lost(shop):
     sampan("restore", "shop_one:a[1]/b/file")
     assert shop.run("cat /one/a*/b/file; stat -c %u /one/a*") == "text\n7\n"
     shop.run("echo newer > '/one/a[1]/b/file'")
-    sampan("restore", "--replace", "shop_one:a[1]/b/file")
-    assert shop.run("cat /one/a*/b/file /one/a*/b/file.replaced-*") == "text\nnewer\n"
+    shop.engine.docker("stop", "-t0", "shop-app-1")
+    said = sampan("restore", "--replace", "shop_one:a[1]/b/file").stdout
+    shop.engine.docker("start", "shop-app-1")
+    assert shop.run("cat /one/a*/b/*") == "text\n"
+    assert Path(re.search(r"former content as (.+)", said)[1]).read_text() == "newer\n"
     shop.engine.docker("run", "--rm", "-v", "copy:/one", "busybox", "touch", "/one/old")
     said = sampan("restore", "--as", "copy", "--replace", "shop_one").stdout
     copy = ("run", "--rm", "-v", "copy:/one", "busybox", "sh", "-c", f"ls /one/old; {LIST}")

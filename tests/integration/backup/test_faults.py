@@ -39,17 +39,6 @@ IDLE = {"image": BUSYBOX, "command": "sleep 600", "stop_signal": "KILL"}
 NEST = f"for n in $(seq 20); do mkdir {'d' * 250}; cd -P d*; touch file; done"
 
 
-@pytest.fixture
-def engine(file_engine, tmp_path):
-    """The engine with an empty repository, no objects and no other settings."""
-    repository, _, key = make_repository(tmp_path)
-    settings = {"repository": str(repository), "key": key.read_text(), "schedule": "off"}
-    shutil.rmtree(file_engine.home / "data/backup/cache", ignore_errors=True)
-    write_files(file_engine.home, {"data/backup/settings.json": json.dumps(settings)})
-    yield file_engine
-    tidy(file_engine)
-
-
 def read_status(engine):
     return engine.call("GET", "/backups/status")
 
@@ -151,7 +140,8 @@ def test_a_project_or_a_file_comes_back_alone_and_what_gives_way_is_kept(engine,
     )
     sampan("restore", "--project", "p", "--replace")
     assert (describe_files(blog), list_states(engine)) == (saved, {"p-web-1": "running"})
-    assert [path.read_text() for path in tmp_path.glob("blog.replaced-*/db/rows")] == ["new"]
+    kept = engine.home.glob("data/backup/replaced/*/blog/db/rows")
+    assert [path.read_text() for path in kept] == ["new"]
 
 
 def test_data_on_a_disk_of_its_own_is_restored_there(engine, tmp_path):

@@ -127,7 +127,9 @@ def run_restore(context: Context, flags: Flags, names: list[str]) -> None:
     if flags.given("project") and (target or not project or flags.given("dump")):
         raise Exit(1, "--project needs a name, and takes no VOLUME, PATH or --dump")
     if not flags.given("dump"):
+        slash = "/" if rename.endswith("/") else ""  # it names a folder, as with `cp`
         rename = os.path.abspath(rename) if rename and target[0] == "/" else _complete_name(rename)
+        rename += slash
         wishes = {"target": target, "project": project, "rename": rename, "replace": replace}
         _run_job(context, flags, "restore", **wishes)
     elif names or sys.stdout.isatty():

@@ -11,13 +11,17 @@ from sampan.engine.backups.sources import (
     list_job_mounts,
     list_sources,
 )
+from sampan.engine.containers.kinds import JOB_RUN
 from sampan.engine.containers.record import Container
 from sampan.engine.definitions.containers import describe_mount
 from sampan.engine.definitions.model import JobDefinition
 from sampan.engine.jobs.store import JobStore
 from sampan.engine.volumes import Volumes, view
+from sampan.errors import Unavailable
 from sampan.lib.labels import BACKUP_TRIAL, read_labels
 from sampan.lib.structs import Collaborator
+
+_ANSWER_S = 10
 
 
 class UnsavedData(Struct, frozen=True):
@@ -65,8 +69,15 @@ class BackupCoverage(Collaborator, kw_only=True):
 
     async def describe(self) -> BackupStatus:
         """Return the status. This looks at each bind mount's source, but walks no tree."""
-        settings, state = await self.results.read_settings(), self.results.state
-        sources = await self.results.workers.run(list_sources, await self.locate_data(), settings)
+        settings = await self.results.read_settings()
+        state = self.results.state
+        engine = await self.locate_data()
+        try:
+            sources = await self.results.workers.run_within(
+                _ANSWER_S, list_sources, engine, settings, key="the backups' sources"
+            )
+        except TimeoutError:
+            raise Unavailable("a mounted folder doesn't answer") from None
         saved = set(state.saved)
         unsaved = [
             UnsavedData(
@@ -95,7 +106,7 @@ def _describe_user(container: Container) -> DataUser:
         container.own_labels,
         list(map(describe_mount, container.mounts)),
         has_run=bool(container.state.started_ns),
-        is_passing=container.auto_remove,
+        is_passing=container.auto_remove or container.kind is JOB_RUN,
         is_running=container.state.running,
     )
 

@@ -93,7 +93,11 @@ class BackupResults(ContainerVerb, kw_only=True):
             self.events.publish("backup", action, backup, {"result": result})
             return
         verb = {"missed": "was missed", "incomplete": "is incomplete"}.get(result, "failed")
-        facts = {"result": result, "error": f"the {_NOUNS[kind]} {verb}: {reason}"}
+        facts = {
+            "result": result,
+            "error": f"the {_NOUNS[kind]} {verb}: {reason}",
+            "reason": reason,
+        }
         await self._report("missed" if result == "missed" else f"{kind}-failed", backup, facts)
 
     async def _report(self, action: str, backup: str, facts: dict[str, str]) -> None:

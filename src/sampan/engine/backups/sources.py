@@ -3,7 +3,7 @@
 Paths are compared after their links are resolved. The functions block, but walk no tree.
 """
 
-# ruff: noqa: PTH110, PTH112, PTH113 - unlike those of pathlib, these tests never raise
+# ruff: noqa: PTH110, PTH112, PTH113, PTH114 - unlike those of pathlib, these tests never raise
 
 import os
 import re
@@ -18,6 +18,7 @@ from sampan.engine.containers.create.mounts import plan_mounts
 from sampan.engine.definitions.model import JobDefinition, ResolvedMount
 from sampan.errors import InvalidArgument
 from sampan.lib.labels import BACKUP, BACKUP_EXCLUDE, COMPOSE, read_labels
+from sampan.linux.beneath import follow_links
 from sampan.volumes.drivers import is_host_bind
 from sampan.volumes.model import ANONYMOUS_LABEL
 from sampan.wire.volumes import VolumeView
@@ -106,6 +107,23 @@ def find_folder(options: Mapping[str, str] | None) -> str | None:
     return device if not device or is_host_bind(options or {}) else None
 
 
+def list_mounted(
+    engine: EngineData, users: Iterable[DataUser], *, is_written: bool = False
+) -> list[str]:
+    """Return the resolved paths that the users mount, or only those that they can write to.
+
+    Mounts of the data root's folder or above it are left out: nothing can be hidden from these.
+    """
+    folders = {volume.Name: find_folder(volume.Options) for volume in engine.volumes}
+    sources = set()
+    for user in users:
+        mounts = [mount for mount in user.mounts if mount.RW or not is_written]
+        sources |= {folders.get(mount.Name) or mount.Source for mount in mounts}
+    root = os.path.realpath(engine.data_root)
+    paths = map(os.path.realpath, sources - {""})
+    return [path for path in paths if not is_within(root, [path])]
+
+
 def list_job_mounts(job: JobDefinition) -> list[ResolvedMount]:
     """Return the mounts that each run of the job asks for."""
     try:
@@ -134,6 +152,24 @@ def list_sources(engine: EngineData, settings: BackupSettings) -> list[DataSourc
     return finder.finish()
 
 
+def _find_link_out(name: str, folders: Iterable[str]) -> str:
+    """Return a link on a path's way that lies in one of the folders and leads out of it, or ""."""
+    links = []
+
+    def read_link(parts: list[str]) -> str | None:
+        path = Path("/", *parts)
+        if not os.path.islink(path):
+            return None
+        links.append(str(path))
+        return str(path.readlink())
+
+    with suppress(OSError):  # a loop, or a link that has just gone
+        follow_links(name, read_link)
+    end = os.path.realpath(name)
+    left = [folder for folder in folders if not is_within(end, [folder])]
+    return next((link for link in links if is_within(link, left)), "")
+
+
 class _SourceFinder:
     def __init__(self, engine: EngineData, settings: BackupSettings) -> None:
         self._root, self._settings = os.path.realpath(engine.data_root), settings
@@ -145,6 +181,7 @@ class _SourceFinder:
         mounts = [(one.Name, user.is_passing) for user in engine.users for one in user.mounts]
         self._passing = {name for name, is_passing in mounts if (name, False) not in mounts}
         self._used = {name for name, _ in mounts}
+        self._written = list_mounted(engine, engine.users, is_written=True)
 
     def add_path(self, name: str, *, is_wanted: bool) -> DataSource:
         path = os.path.realpath(name)
@@ -190,10 +227,24 @@ class _SourceFinder:
             self._labelled |= {source.path + end for end in ends}
         if is_saved and folder != "/":
             files = self._list_project_files(Path(folder), user.labels)
-            found += [self.add_path(file, is_wanted=True) for file in files]
+            found += map(self._add_project_file, files)
         for source in found:
             source.users.add(user.name)
             source.is_expected |= folder != "/" and is_within(source.path, [folder])
+
+    def _add_project_file(self, name: str) -> DataSource:
+        """Add a project's file; one that a container may have led elsewhere is only a lack."""
+        link = _find_link_out(name, self._written)
+        path = os.path.realpath(name)
+        settled = [*self._settings.include, *self._settings.exclude]
+        if not link or is_within(path, map(os.path.realpath, settled)):
+            return self.add_path(name, is_wanted=True)
+        source = self._paths.setdefault(link, DataSource(path=link, is_wanted=True))
+        source.lack = (
+            f"it is a link out of a folder that containers write to: if {path} is meant, "
+            "name that with --include"
+        )
+        return source
 
     def _list_project_files(self, folder: Path, labels: Mapping[str, str]) -> Iterator[str]:
         """Yield a project's Compose files, `.env`, and the files that those name."""

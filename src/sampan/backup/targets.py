@@ -1,0 +1,124 @@
+"""Find in a backup what a user names: a volume, a path of the host, or a path in a container.
+
+A project's volumes and containers may go by their short names, if these are unambiguous.
+"""
+
+import os
+from collections.abc import Mapping
+
+from msgspec import Struct
+
+from sampan.backup.model import BackupIndex, SavedTree
+from sampan.backup.restic import Restic
+from sampan.engine.backups.sources import is_within
+from sampan.engine.definitions.model import ContainerDefinition, ResolvedMount
+from sampan.errors import InvalidArgument, NotFound
+from sampan.lib.labels import COMPOSE
+
+
+class SavedTarget(Struct, frozen=True):
+    """A tree, and the names that lead to a file or folder in it."""
+
+    tree: SavedTree
+    parts: list[str]
+
+    def narrow(self) -> SavedTree:
+        """Return the target as a tree that can be restored alone."""
+        if not self.parts:
+            return self.tree
+        return self.tree.narrow(SavedTree(path="/".join([self.tree.path, *self.parts]), stored=""))
+
+
+def find_target(restic: Restic, index: BackupIndex, text: str) -> SavedTarget:
+    """Return the target `/PATH`, `VOLUME[:FILE]` or `CONTAINER:PATH`. Raises NotFound."""
+    if text.startswith("/"):
+        return _find_path(index, text)
+    name, _, file = text.partition(":")
+    volumes = {tree.volume: tree for tree in index.trees if tree.volume}
+    container = None if name in volumes or not file else find_container(index, name)
+    if container and (target := _find_in_mounts(index, container.Mounts, file)):
+        return target
+    short_names = {
+        volume.Name: (volume.Labels or {}).get(f"{COMPOSE}volume", "")
+        for volume in index.definitions.Volumes
+    }
+    volume = _choose(name, dict.fromkeys(volumes, "") | short_names)
+    if volume in volumes:
+        return _find_in_volume(restic, index, volumes[volume], file)
+    if container:
+        places = ", ".join(sorted(mount.Destination for mount in container.Mounts)) or "nothing"
+        hint = f"only mounts are saved, and it mounts {places}"
+        raise NotFound(f"the backup has no {file} of container {container.Name}", hint=hint)
+    raise _refuse_unknown(text)
+
+
+def find_container(index: BackupIndex, name: str) -> ContainerDefinition | None:
+    """Return the saved container of this name, or the first of the service of this name."""
+    containers = {container.Name: container for container in index.definitions.Containers}
+    services: dict[tuple[str, str], str] = {}
+    for full_name, container in sorted(containers.items()):
+        labels = container.Request.Labels or {}
+        if labels.get(f"{COMPOSE}oneoff") != "True":
+            key = (labels.get(f"{COMPOSE}project", ""), labels.get(f"{COMPOSE}service", ""))
+            services.setdefault(key, full_name)
+    short_names = {full_name: service for (_, service), full_name in services.items()}
+    return containers.get(_choose(name, dict.fromkeys(containers, "") | short_names))
+
+
+def _choose(name: str, short_names: Mapping[str, str]) -> str:
+    """Return the full name for a full or short one, or "". Raises InvalidArgument for several."""
+    if name in short_names:
+        return name
+    matches = sorted(full for full, short in short_names.items() if name and short == name)
+    if len(matches) > 1:
+        raise InvalidArgument(f"{name} is ambiguous", hint=f"name one of {', '.join(matches)}")
+    return "".join(matches)
+
+
+def _find_in_volume(restic: Restic, index: BackupIndex, tree: SavedTree, file: str) -> SavedTarget:
+    """Take the file's path from the top of the volume, or else as that in a container."""
+    target = SavedTarget(tree, _split(file))
+    mounts = []
+    for container in index.definitions.Containers:
+        mounts += [mount for mount in container.Mounts if mount.Name == tree.volume]
+    inside = _find_in_mounts(index, mounts, file) if file.startswith("/") else None
+    if inside and not restic.list_files(tree.snapshot, target.narrow().stored):
+        return inside
+    return target
+
+
+def _find_in_mounts(
+    index: BackupIndex, mounts: list[ResolvedMount], file: str
+) -> SavedTarget | None:
+    path = "/".join(["", *_split(file)])
+    around = [mount for mount in mounts if is_within(path, [mount.Destination])]
+    mount = max(around, key=lambda mount: len(mount.Destination), default=None)
+    if mount is None or not mount.Source or not index.find_tree(mount.Source):
+        return None
+    rest = path.removeprefix(mount.Destination.rstrip("/"))
+    return _find_path(index, os.path.normpath(f"{mount.Source}/{mount.Subpath}/{rest}"))
+
+
+def _find_path(index: BackupIndex, text: str) -> SavedTarget:
+    names = [name for name in index.aliases if is_within(text, [name])]
+    name = max(names, key=len, default="")
+    path = index.resolve(name) + text.removeprefix(name)
+    tree = index.find_tree(path)
+    if tree is None:
+        raise _refuse_unknown(text)
+    for inner in tree.inner:
+        if inner.path == path:
+            return SavedTarget(tree.narrow(inner), [])
+    return SavedTarget(tree, _split(path.removeprefix(tree.path)))
+
+
+def _split(file: str) -> list[str]:
+    parts = [part for part in file.split("/") if part not in {"", "."}]
+    if ".." in parts:
+        raise InvalidArgument(f"invalid path: {file}")
+    return parts
+
+
+def _refuse_unknown(text: str) -> NotFound:
+    hint = "`sampan backup files` lists what it has; for a project, use --project"
+    return NotFound(f"the backup has no files of {text}", hint=hint)
