@@ -1,8 +1,9 @@
 """An engine on another machine, by `ssh://[USER@]HOST[:PORT][/SOCKET]`.
 
-Each connection is an `ssh` that runs `system dial-stdio` there: of `sampan` if that is installed,
-of `docker` otherwise. Keys, aliases and the like are ssh's own business, as are its complaints,
-which go to standard error.
+All connections go through one login (ssh_tunnel.py). Where that can't be, each connection is an
+`ssh` that runs `system dial-stdio` there: of `sampan` if that is installed, of `docker` otherwise.
+Keys, aliases and the like are ssh's own business, as are its complaints, which go to standard
+error.
 """
 
 from __future__ import annotations
@@ -10,19 +11,24 @@ from __future__ import annotations
 import _socket
 import shlex
 import subprocess
+import threading
+from contextlib import suppress
 
 from sampan.client.errors import BadHost, ConnectFailed
 from sampan.client.exchange import SocketStream
+from sampan.client.ssh_tunnel import SshTunnel, ask_ssh
 
 # The user's shell there may be any; `exec` leaves one process to end with the connection.
 _REMOTE = (
     "if command -v sampan >/dev/null 2>&1; then exec sampan {host}system dial-stdio; "
     "else exec docker {host}system dial-stdio; fi"
 )
+_LOGINS_AT_ONCE = 6  # sshd begins to drop them at ten (MaxStartups)
+_TURN_S = 10  # a turn ends with the first answer, which may be slow to come
 
 
-def make_command(address: str) -> tuple[str, ...]:
-    """Return the ssh command that connects to the engine at `address`. Raises BadHost."""
+def parse_address(address: str) -> tuple[tuple[str, ...], str]:
+    """Return ssh's words up to the host, and the socket's path or "". Raises BadHost."""
     authority, slash, path = address.partition("://")[2].partition("/")
     user, at, host = authority.rpartition("@")
     if host.endswith("]") or ":" not in host:
@@ -38,20 +44,74 @@ def make_command(address: str) -> tuple[str, ...]:
         raise BadHost(address, "plain-text password is not supported")
     if host.startswith("-") or user.startswith("-"):
         raise BadHost(address, "a name can't begin with a dash")
-    socket = f"-H unix://{shlex.quote(slash + path)} " if path else ""
-    remote = shlex.join(["sh", "-c", _REMOTE.format(host=socket)])
-    return (
-        *("ssh", "-T", "-o", "ConnectTimeout=30", "-o", "LogLevel=ERROR"),
+    destination = (
+        *("-T", "-o", "ConnectTimeout=30", "-o", "LogLevel=ERROR"),
         *(("-l", user) if user else ()),
         *(("-p", port) if port else ()),
-        *("--", host, remote),
+        *("--", host),
     )
+    return destination, slash + path if path else ""
+
+
+class SshEngine:
+    """The way to one engine; it logs in at the first `dial`. Any thread may call."""
+
+    def __init__(self, address: str) -> None:
+        """Raises BadHost."""
+        self._address = address
+        self._destination, self._socket = parse_address(address)
+        self._lock = threading.Lock()
+        self._tunnel: SshTunnel | None = None
+        self._may_tunnel = True
+        self._failure: ConnectFailed | None = None  # of the last login
+        self._turns = threading.Semaphore(_LOGINS_AT_ONCE)
+
+    def dial(self) -> SocketStream:
+        """Open a stream, logging in again if the login has ended. Raises ConnectFailed."""
+        known_failure = self._failure
+        with self._lock:
+            if self._failure is not None and self._failure is not known_failure:
+                raise self._failure  # the login that this thread has waited for
+            if self._tunnel is not None:
+                with suppress(OSError):
+                    return self._tunnel.dial()
+                self._tunnel.close()
+                self._tunnel = None
+            if self._may_tunnel:
+                with suppress(OSError):  # no folder for sockets, or no ssh
+                    self._tunnel = self._log_in()
+                    if self._tunnel is not None:
+                        return self._tunnel.dial()
+                self._may_tunnel = False
+        host = f"-H unix://{shlex.quote(self._socket)} " if self._socket else ""
+        remote = shlex.join(["sh", "-c", _REMOTE.format(host=host)])
+        turns = self._turns if self._turns.acquire(timeout=_TURN_S) else None
+        return SshStream(self._address, ("ssh", *self._destination, remote), turns)
+
+    def _log_in(self) -> SshTunnel | None:
+        """Return a working tunnel, or None if each connection needs an ssh of its own."""
+        if ask_ssh("ssh", "-O", "check", *self._destination):
+            return None  # the user's own ControlMaster has logged in, perhaps with a password
+        tunnel = SshTunnel(self._address, self._destination, self._socket)
+        try:
+            if tunnel.forward():
+                return tunnel
+        except ConnectFailed as error:
+            self._failure = error
+            tunnel.close()
+            raise
+        tunnel.close()
+        return None
 
 
 class SshStream(SocketStream):
     """Our end of a socket whose other end is ssh's input and output."""
 
-    def __init__(self, address: str, command: tuple[str, ...]) -> None:
+    def __init__(
+        self, address: str, command: tuple[str, ...], turns: threading.Semaphore | None = None
+    ) -> None:
+        """`turns` is released as soon as the login is known to be over."""
+        self._turns = turns
         ours, theirs = _socket.socketpair()
         try:
             # A session of its own: Ctrl-C is for us to pass on, and must not end the connection.
@@ -60,6 +120,7 @@ class SshStream(SocketStream):
             )
         except OSError as error:
             ours.close()
+            self._end_turn()
             raise ConnectFailed("ssh", error.strerror or error) from error
         finally:
             theirs.close()
@@ -75,6 +136,7 @@ class SshStream(SocketStream):
             if self._heard:
                 raise
             data = b""
+        self._end_turn()
         if not data and not self._heard:
             raise self._explain()
         self._heard = True
@@ -94,7 +156,13 @@ class SshStream(SocketStream):
         status = self._process.wait()
         return ConnectFailed(self._address, f"ssh has ended with exit status {status}")
 
+    def _end_turn(self) -> None:
+        if self._turns is not None:
+            self._turns.release()
+            self._turns = None
+
     def close(self) -> None:
+        self._end_turn()
         self._socket.close()
         if self._process.poll() is None:
             self._process.terminate()

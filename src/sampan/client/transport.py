@@ -11,6 +11,10 @@ import _socket
 from sampan.client.errors import BadHost, ConnectFailed, NotReachable, SocketRefused
 from sampan.client.exchange import SocketStream
 
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from sampan.client.ssh import SshEngine
+
 DEFAULT_HOST = "unix:///run/sampan.sock"
 PLAIN_PORT = 2375
 TLS_PORT = 2376
@@ -32,17 +36,17 @@ class EngineAddress:
     """One engine's address.
 
     `address` is the URL as users write it, `path` the socket's path (unix only), `host` and
-    `port` the TCP address, `tls` the material for TLS or None, `command` the program that connects
-    (ssh only).
+    `port` the TCP address, `tls` the material for TLS or None, `ssh` the way to another
+    machine or None.
     """
 
-    __slots__ = ("address", "command", "host", "path", "port", "prefix", "tls")
+    __slots__ = ("address", "host", "path", "port", "prefix", "ssh", "tls")
 
     def __init__(self, address: str, *, tls: TlsFiles | None = None) -> None:
         self.address = address
         self.path = self.host = self.prefix = ""
         self.port = 0
-        self.command: tuple[str, ...] = ()
+        self.ssh: SshEngine | None = None
         self.tls = tls
         scheme, separator, rest = address.partition("://")
         if not separator:
@@ -53,9 +57,9 @@ class EngineAddress:
         elif scheme in {"tcp", "http", "https"}:
             self._parse_tcp(address, rest)
         elif scheme == "ssh":
-            from sampan.client.ssh import make_command
+            from sampan.client import ssh
 
-            self.command = make_command(address)
+            self.ssh = ssh.SshEngine(address)
         else:
             raise BadHost(address, f"unsupported protocol scheme {scheme!r}")
 
@@ -73,17 +77,15 @@ class EngineAddress:
     @property
     def http_host(self) -> str:
         """Return the Host header; unix sockets and ssh use "docker"."""
-        return "docker" if self.path or self.command else f"{self.host}:{self.port}"
+        return "docker" if self.path or self.ssh else f"{self.host}:{self.port}"
 
 
 def dial(endpoint: EngineAddress) -> SocketStream:
     """Open a stream to the engine. Raises NotReachable, SocketRefused or ConnectFailed."""
     if endpoint.path:
         return SocketStream(_dial_unix(endpoint))
-    if endpoint.command:
-        from sampan.client.ssh import SshStream
-
-        return SshStream(endpoint.address, endpoint.command)
+    if endpoint.ssh:
+        return endpoint.ssh.dial()
     connected = _dial_tcp(endpoint)
     if endpoint.tls is None:
         return SocketStream(connected)

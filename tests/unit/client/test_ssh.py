@@ -3,16 +3,15 @@
 import pytest
 
 from sampan.client.errors import BadHost, ConnectFailed
-from sampan.client.ssh import SshStream, make_command
+from sampan.client.ssh import SshStream, parse_address
 from sampan.client.transport import EngineAddress
 
 
 def test_the_address_becomes_words_of_ssh():
-    *words, remote = make_command("ssh://mate@ship:2222/run/x y.sock")
-    assert words[-6:] == ["-l", "mate", "-p", "2222", "--", "ship"]
-    assert "-H unix://" in remote
-    assert "dial-stdio" in remote
-    assert make_command("ssh://[::1]:22")[-2] == "::1"
+    words, socket = parse_address("ssh://mate@ship:2222/run/x y.sock")
+    assert words[-6:] == ("-l", "mate", "-p", "2222", "--", "ship")
+    assert socket == "/run/x y.sock"
+    assert parse_address("ssh://[::1]:22")[0][-1] == "::1"
     assert EngineAddress("ssh://ship").http_host == "docker"
 
 
@@ -21,7 +20,7 @@ def test_the_address_becomes_words_of_ssh():
 )
 def test_what_is_no_address_never_reaches_ssh(address):
     with pytest.raises(BadHost):
-        make_command(address)
+        parse_address(address)
 
 
 def test_the_end_of_our_input_leaves_the_other_direction_open():

@@ -69,6 +69,7 @@ def build_services(
     """
     from sampan.cli.commands.images.build import BUILD
 
+    _ = context.cli.client  # made now, so that the copies below share its ssh login
     for service in order_builds(project, services):
         build = service.build
         assert build is not None

@@ -1,0 +1,127 @@
+"""One ssh login that carries all of a command's connections to the engine.
+
+    ssh -M     logs in; its remote command names the engine's socket, and then waits
+    ssh -O     adds the forwarding from a socket in a private folder to that one
+    sh         waits for our end, however it comes; ends the login and removes the folder
+
+So a command stays within sshd's limits, and the engine sees one process, as `undo` needs.
+"""
+
+import _socket
+import os
+import shlex
+import subprocess
+import tempfile
+from contextlib import suppress
+
+from sampan.client.errors import ConnectFailed
+from sampan.client.exchange import Response, SocketStream
+
+_MARK = "engine at "
+_ASK = "context inspect --format '{{.Endpoints.docker.Host}}' 2>/dev/null"
+_FIND_HOST = f"$(if command -v sampan >/dev/null 2>&1; then sampan {_ASK}; else docker {_ASK}; fi)"
+_PING = b"GET /_ping HTTP/1.1\r\nHost: docker\r\nConnection: close\r\n\r\n"
+_CLEAN_UP = 'read -r _; ssh -F /dev/null -S "$1/control" -O exit engine; rm -rf -- "$1"'
+_LONGEST_FOLDER = 50  # a socket's path has about 100 bytes, and ssh needs some of them
+
+
+class SshTunnel:
+    """A login that lasts until `close`, or the end of this process."""
+
+    def __init__(self, address: str, destination: tuple[str, ...], remote_socket: str) -> None:
+        """Begin to log in. `destination` are ssh's last words. Raises OSError."""
+        self._address = address
+        self._folder = _make_folder()
+        self._control = f"{self._folder}/control"
+        self._socket_path = f"{self._folder}/engine"
+        # Sessions of their own: Ctrl-C is for us to pass on, and must not end the connection.
+        self._cleaner = subprocess.Popen(
+            ("sh", "-c", _CLEAN_UP, "sh", self._folder),
+            stdin=subprocess.PIPE,
+            stdout=subprocess.DEVNULL,
+            stderr=subprocess.DEVNULL,
+            start_new_session=True,
+        )
+        options = ("-o", "ControlMaster=yes", "-o", "ControlPersist=no", "-S", self._control)
+        self._login = subprocess.Popen(
+            ("ssh", *options, *destination, _make_remote_command(remote_socket)),
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            bufsize=0,
+            start_new_session=True,
+        )
+
+    def forward(self) -> bool:
+        """Forward the engine's socket; return whether it answers. Raises ConnectFailed."""
+        host = self._read_host()
+        if not host.startswith("unix:///"):
+            return False
+        sockets = f"{self._socket_path}:{host.removeprefix('unix://')}"
+        control = ("ssh", "-F", os.devnull, "-S", self._control)
+        if not ask_ssh(*control, "-O", "forward", "-L", sockets, "engine"):
+            return False
+        try:
+            stream = self.dial()
+        except OSError:
+            return False
+        try:
+            stream.sendall(_PING)
+            Response(stream, "GET")
+        except (OSError, ConnectFailed):  # the key or the server forbids forwarding
+            return False
+        finally:
+            stream.close()
+        return True
+
+    def _read_host(self) -> str:
+        """Return the engine's address there; "" if the remote command doesn't name it."""
+        assert self._login.stdin is not None
+        assert self._login.stdout is not None
+        with suppress(BrokenPipeError):
+            self._login.stdin.write(_PING)  # ends a key's forced `dial-stdio`, which would wait
+        for raw in self._login.stdout:
+            line = os.fsdecode(raw).rstrip("\n")
+            if line.startswith("HTTP/"):
+                return ""
+            if _MARK in line:  # the account's start-up files may print something before
+                return line.partition(_MARK)[2]
+        if self._login.wait() == 255:  # ssh's own failure, which it has explained
+            raise ConnectFailed(self._address, "ssh has ended with exit status 255")
+        return ""
+
+    def dial(self) -> SocketStream:
+        """Open a stream to the engine. Raises OSError once the login has ended."""
+        connected = _socket.socket(_socket.AF_UNIX, _socket.SOCK_STREAM)
+        try:
+            connected.connect(self._socket_path)
+        except OSError:
+            connected.close()
+            raise
+        return SocketStream(connected)
+
+    def close(self) -> None:
+        self._login.terminate()
+        self._login.wait()
+        for pipe in (self._login.stdin, self._login.stdout):
+            assert pipe is not None
+            pipe.close()
+        self._cleaner.communicate()
+
+
+def ask_ssh(*command: str) -> bool:
+    """Run a request to a running ssh (`-O`) in silence; return whether it succeeded."""
+    nothing = subprocess.DEVNULL
+    return not subprocess.call(command, stdin=nothing, stdout=nothing, stderr=nothing)
+
+
+def _make_remote_command(remote_socket: str) -> str:
+    host = shlex.quote(f"unix://{remote_socket}") if remote_socket else f'"{_FIND_HOST}"'
+    return shlex.join(["sh", "-c", f'echo "{_MARK}"{host}; exec cat >/dev/null'])
+
+
+def _make_folder() -> str:
+    """Make a private folder whose path ssh can use for sockets."""
+    parent = tempfile.gettempdir()
+    if len(os.fsencode(parent)) > _LONGEST_FOLDER or set(parent) & set(":%$"):
+        parent = "/tmp"  # noqa: S108 - the folder in it is private
+    return tempfile.mkdtemp(prefix="sampan-ssh-", dir=parent)
