@@ -11,6 +11,7 @@ import socket
 import sys
 from contextlib import suppress
 from pathlib import Path
+from typing import BinaryIO
 
 from sampan.linux import libc
 
@@ -29,9 +30,14 @@ class LogRotation(logging.Handler):
             if os.fstat(2).st_size > LOG_SIZE:
                 with suppress(FileNotFoundError):
                     self._log.rename(self._log.with_suffix(".log.1"))
-                with self._log.open("ab") as output:
+                with _open_log(self._log) as output:
                     os.dup2(output.fileno(), 1)
                     os.dup2(output.fileno(), 2)
+
+
+def _open_log(path: Path) -> BinaryIO:
+    """Open the log for appending; only its owner may read a new one."""
+    return os.fdopen(os.open(path, os.O_WRONLY | os.O_APPEND | os.O_CREAT, 0o600), "ab")
 
 
 def detach(data_root: Path) -> int | None:
@@ -40,10 +46,10 @@ def detach(data_root: Path) -> int | None:
     The parent waits until the engine is ready, or prints the log of its failed start.
     """
     log = data_root / "daemon.log"
-    data_root.mkdir(mode=0o711, parents=True, exist_ok=True)
+    data_root.mkdir(mode=0o700, parents=True, exist_ok=True)
     if log.exists() and log.stat().st_size > LOG_SIZE:
         log.rename(log.with_suffix(".log.1"))
-    with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as ready, log.open("ab") as output:
+    with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as ready, _open_log(log) as output:
         ready.bind("")  # the kernel chooses a name
         os.environ["NOTIFY_SOCKET"] = "@" + ready.getsockname()[1:].decode()
         before = output.tell()

@@ -1,9 +1,9 @@
-"""The locks that allow one daemon for each instance: a file in each root, and the PID file.
+"""A daemon's hold on its instance: the modes of its roots, a lock in each, and the PID file.
 
 Two daemons with one exec root would end each other's containers as leftovers.
 
-All are locked by the kernel (flock): that ends with the process however it dies, and a PID that was
-used again can't mislead. The PID file is for people and init scripts.
+All three are locked by the kernel (flock): that ends with the process however it dies, and a PID
+that was used again can't mislead. The PID file is for people and init scripts.
 """
 
 import fcntl
@@ -12,8 +12,48 @@ from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 
+from msgspec.structs import replace
+
+from sampan.daemon.instance import DATABASE, Instance
 from sampan.errors import Conflict
 from sampan.lib.atomicfile import write_atomic
+from sampan.lib.files.private_roots import RootLayout, close_root
+
+# A start removes from these folders whatever no record names.
+_SWEPT = ("containers", "content", "snapshots", "tmp", "log-queues", "contexts", "cache-mounts")
+DATA_ROOT = RootLayout(
+    mode=0o700,
+    folders=(*_SWEPT, "volumes", "build-history"),
+    files=(DATABASE,),  # SQLite gives its other files the same mode
+    patterns=(
+        *("sampan.*", "recorder.db*", "daemon.log*", "engine-id", "alerts.json", "sockets.json"),
+        *(".engine-id.*", ".alerts.json.*", ".sockets.json.*", "from-docker"),
+    ),
+    marked={
+        "backup": ("settings.json", "state.json"),
+        "domains": ("served.json", "caddy"),
+        "swarm": ("state.json", "keyring", "networks.json"),
+    },
+    public=("image", "overlay2"),  # links into `containers`
+)
+# Everybody may pass, to get to the sockets of `sampan socket create`.
+EXEC_ROOT = RootLayout(
+    mode=0o711,
+    folders=("tasks", "oci", "build", "rootfs", "netns", "shm", "images"),
+    patterns=(
+        *("exec.lock", "zygote.sock", "backup.sock", "keeper.*", "netns-*"),
+        *("shifted", "swarm", "payloads"),
+    ),
+    public=("sockets", "netns-engine"),
+)
+
+
+class ForeignFolder(Conflict):
+    def __init__(self, path: Path) -> None:
+        super().__init__(
+            f"failed to start daemon: {path} holds files that no engine of this data root made",
+            hint=f"choose a folder of its own: --data-root {path.parent / 'sampan'}",
+        )
 
 
 class DaemonRootInUse(Conflict):
@@ -30,11 +70,28 @@ class PidfileTaken(Conflict):
         )
 
 
+def check_data_root(instance: Instance) -> None:
+    """Raise ForeignFolder if a first start would close and empty somebody else's folder."""
+    if instance.lock.exists() or instance.database.exists():
+        return
+    for name in _SWEPT:
+        folder = instance.data_root / name
+        if folder.is_dir() and any(path.name != "lost+found" for path in folder.iterdir()):
+            raise ForeignFolder(folder)
+
+
+def close_roots(instance: Instance, *, is_rootless: bool) -> None:
+    """Close both roots to other accounts. Call this with their locks. Raises StaysOpen."""
+    exec_layout = replace(EXEC_ROOT, mode=0o700) if is_rootless else EXEC_ROOT
+    close_root(instance.exec_root, exec_layout, owner=os.geteuid())
+    close_root(instance.data_root, DATA_ROOT, owner=os.geteuid())
+
+
 class RootLock:
     """An exclusive lock on a root folder, until `release`. Raises DaemonRootInUse."""
 
     def __init__(self, path: Path) -> None:
-        path.parent.mkdir(parents=True, exist_ok=True, mode=0o710)
+        path.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
         self._descriptor = _claim(path, 0o600, lambda owner: DaemonRootInUse(path.parent, owner))
 
     def release(self) -> None:

@@ -29,7 +29,7 @@ def open_storage(instance: Instance, workers: Workers) -> Storage:
     Nothing else may use the data root yet: files that no record names are removed.
     """
     for path in (instance.data_root, instance.containers, instance.temporary):
-        path.mkdir(parents=True, exist_ok=True, mode=0o710)
+        path.mkdir(parents=True, exist_ok=True, mode=0o700)
     instance.exec_root.mkdir(parents=True, exist_ok=True, mode=0o711)
     root = instance.data_root
     return open_stores(Database(instance.database), root / "content", root / "snapshots", workers)

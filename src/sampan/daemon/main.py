@@ -28,7 +28,7 @@ from msgspec import Struct
 
 from sampan.daemon import tls
 from sampan.daemon.background import LogRotation, detach
-from sampan.daemon.claims import Pidfile, RootLock
+from sampan.daemon.claims import Pidfile, RootLock, check_data_root, close_roots
 from sampan.daemon.configuration import flags
 from sampan.daemon.configuration.config import DaemonConfig
 from sampan.daemon.configuration.loader import load
@@ -127,8 +127,10 @@ def _run(config: DaemonConfig, words: list[str]) -> None:
         Path("/proc/self/oom_score_adj").write_text(str(config.oom_score_adjust))
     _set_proxies(config)
     with ExitStack() as undo:
+        check_data_root(instance)
         for path in (instance.lock, instance.exec_lock):
             undo.callback(RootLock(path).release)
+        close_roots(instance, is_rootless=config.rootless)
         _settle_privileges(config, instance)
         listeners = open_listeners(config.hosts, config.group, tcp_port=tcp_port)
         undo.callback(listeners.close)
@@ -150,8 +152,6 @@ def _settle_privileges(config: DaemonConfig, instance: Instance) -> None:
         from sampan.runtime import rootless
 
         os.environ["XDG_RUNTIME_DIR"] = find_runtime_folder(os.environ)  # for reloads, as uid 0
-        for folder in (instance.data_root, instance.exec_root):
-            folder.chmod(0o700)  # accounts may share their own group
         rootless.enter(instance.own_netns)
     elif read_privileges().ids:
         check_nesting(instance.exec_root)

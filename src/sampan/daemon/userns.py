@@ -30,6 +30,8 @@ from sampan.store.snapshots import ShiftedView
 
 log = logging.getLogger(__name__)
 
+_PASSED = ("tasks", "oci", "build", "netns", "shm")  # the runtime enters these as containers' root
+
 
 class ClosedFolder(InvalidArgument):
     def __init__(self, root: Path, folder: Path) -> None:
@@ -68,14 +70,16 @@ async def start_remapping(core: Core, runtimes: Runtimes, stack: AsyncExitStack)
 
 
 def _mount_view(core: Core, userns: UserNamespace, view: Path) -> None:
-    """Mount the snapshots with shifted owners at `view`, and open the exec root to their group."""
+    """Mount the snapshots with shifted owners at `view`; let containers' root reach its files."""
     exec_root, snapshots = core.instance.exec_root, core.storage.snapshots
     _, gid = userns.ids.root
-    for folder in exec_root.parents:
+    for folder in (exec_root, *exec_root.parents):
         if not folder.stat().st_mode & stat.S_IXOTH:
             raise ClosedFolder(exec_root, folder)
-    os.chown(exec_root, 0, gid)
-    exec_root.chmod(stat.S_IMODE(exec_root.stat().st_mode) | stat.S_IXGRP)
+    for name in _PASSED:
+        (exec_root / name).mkdir(exist_ok=True)
+        os.chown(exec_root / name, 0, gid)
+        (exec_root / name).chmod(0o710)
     view.parent.mkdir(mode=0o700, exist_ok=True)  # who breaks out owns all that is in the view
     view.mkdir(exist_ok=True)
     userns.show(snapshots.root, view)

@@ -67,7 +67,7 @@ def _run(config: HubConfig) -> int:
     _, most_files = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (most_files, most_files))  # two for each transfer
     context = _make_tls_context(config)
-    config.root.mkdir(parents=True, exist_ok=True)
+    config.root.mkdir(parents=True, exist_ok=True, mode=0o700)
     with _claim(config.root), _bind(config) as listener:
         asyncio.run(_serve(config, listener, context))
     return 0

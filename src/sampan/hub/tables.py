@@ -11,6 +11,7 @@ from sampan.hub.db.engine import HubDatabase
 from sampan.hub.db.migrations import SchemaPart, migrate
 from sampan.hub.v2 import pulls
 from sampan.lib.concurrency.workers import Workers
+from sampan.lib.files.private_roots import RootLayout, close_root
 
 # in the order of their references; other parts of the hub add theirs at the end
 PARTS: tuple[SchemaPart, ...] = (
@@ -23,10 +24,19 @@ PARTS: tuple[SchemaPart, ...] = (
     pulls.PART,
 )
 
+ROOT = RootLayout(
+    mode=0o700,
+    patterns=(
+        *("hub.db*", "hub.lock", "sweep.lock", "token-key.pem", "sealing.key", "logins.toml"),
+        *("known-faults.*", "staging"),
+    ),
+    marked={"blobs": ("sha256", "sha512"), "builds": ("scratch", "*.log"), "mirror": ("names",)},
+)
+
 
 def open_database(config: HubConfig, workers: Workers) -> HubDatabase:
-    """Connect to the database and migrate it, creating the root if need be. Blocks."""
-    config.root.mkdir(parents=True, exist_ok=True, mode=0o700)
+    """Connect to the database and migrate it, after closing the root to others. Blocks."""
+    close_root(config.root, ROOT)
     database = HubDatabase(config.database, workers)
     try:
         migrate(database, PARTS)

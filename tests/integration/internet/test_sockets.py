@@ -254,6 +254,7 @@ def test_a_socket_of_the_host_is_listed_and_its_removal_ends_its_streams(server)
     def create(*words):
         return server.sampan("socket", "create", *words, check=False)
 
+    server.home.chmod(0o711)
     path = Path(create("zabbix", "--for", "Watch", "--group", "daemon").stdout.strip())
     assert (path.group(), path.stat().st_mode & 0o777) == ("daemon", 0o660)
     listed = server.sampan("socket", "ls").stdout.splitlines()

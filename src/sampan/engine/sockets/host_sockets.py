@@ -8,7 +8,9 @@ The file is the commit point of both verbs: the next daemon opens exactly the so
 import asyncio
 import grp
 import logging
+import os
 import re
+import stat
 from pathlib import Path
 
 import msgspec
@@ -71,6 +73,7 @@ class HostSockets:
         async with self._changing:
             if wanted.Name in self._known:
                 raise AlreadyExists(f"socket {wanted.Name} already exists")
+            await self._workers.run(_check_passage, self._listeners.folder.parent, wanted.Group)
             await self._open(wanted)
             try:
                 await self._store({**self._known, wanted.Name: wanted})
@@ -108,6 +111,24 @@ class HostSockets:
     async def _store(self, known: dict[str, HostSocket]) -> None:
         await self._workers.run(write_atomic, self._file, msgspec.json.encode([*known.values()]))
         self._known = known
+
+
+def _check_passage(exec_root: Path, group: str) -> None:
+    """Raise InvalidArgument if a folder on the way to the sockets surely keeps the group out."""
+    gid = _find_gid(group)
+    if gid <= 0:
+        return
+    exec_root = exec_root.resolve()
+    for folder in (exec_root, *exec_root.parents):
+        facts = folder.stat()
+        needed = stat.S_IXGRP if facts.st_gid == gid else stat.S_IXOTH
+        if facts.st_mode & needed or facts.st_uid != 0:  # its owner may be a member
+            continue
+        if "system.posix_acl_access" not in os.listxattr(folder):
+            raise InvalidArgument(
+                f"the group {group} couldn't get to its socket: {folder} doesn't let it pass",
+                hint=f"chmod go+x {folder}",
+            )
 
 
 def _find_gid(group: str) -> int:

@@ -58,7 +58,8 @@ class SocketListeners:
                 ordinary = self.full[0].stat()
                 gid, mode = ordinary.st_gid, stat.S_IMODE(ordinary.st_mode)
         self.close(name)
-        self.folder.mkdir(mode=0o711, exist_ok=True)
+        self.folder.mkdir(exist_ok=True)
+        self.folder.chmod(0o711)
         path = self.folder / name
         with ExitStack() as undo:
             listener = undo.enter_context(socket.socket(socket.AF_UNIX))

@@ -1,0 +1,1 @@
+"""Folders and files that a program keeps for itself."""

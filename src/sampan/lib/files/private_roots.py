@@ -1,0 +1,98 @@
+"""Close the folder in which a program keeps its state to other accounts, at each start.
+
+`mkdir(mode=...)` guarantees nothing: the folder may be a mounted disk, or a copy. A root that holds
+only our entries gets its mode. One that also holds others' files (`/srv`) keeps its mode and owner.
+Our entries are closed in both cases, and are created beforehand if others may enter the root.
+"""
+
+import os
+import stat
+from collections.abc import Mapping
+from contextlib import suppress
+from fnmatch import fnmatchcase
+from pathlib import Path
+
+from msgspec import Struct
+
+from sampan.errors import Denied
+
+_OF_OTHERS = stat.S_IRWXG | stat.S_IRWXO
+_PASSAGE = stat.S_IXGRP | stat.S_IXOTH
+_OF_A_NEW_DISK = "lost+found"
+
+
+class RootLayout(Struct, frozen=True, kw_only=True):
+    """A program's entries in its root. It must create those of `patterns` and `marked` closed."""
+
+    mode: int  # of the root, if nothing else is in it
+    folders: tuple[str, ...] = ()
+    files: tuple[str, ...] = ()
+    patterns: tuple[str, ...] = ()
+    # Folders that only some installations have, and whose names others use too: each is ours if
+    # it is empty, or holds a name that matches.
+    marked: Mapping[str, tuple[str, ...]] = {}
+    public: tuple[str, ...] = ()  # ours, with modes of their own
+
+
+class StaysOpen(Denied):
+    def __init__(self, path: Path) -> None:
+        super().__init__(
+            f"other accounts can use {path}, and its mode can't be changed",
+            hint=f"chmod o-rwx {path}, or use a file system that keeps modes",
+        )
+
+
+def close_root(root: Path, layout: RootLayout, *, owner: int = -1) -> None:
+    """Create the root if need be, and close our part of it. Blocks. Raises StaysOpen and OSError.
+
+    A root that holds nothing else is given to the account `owner`.
+    """
+    root.mkdir(parents=True, exist_ok=True, mode=layout.mode)
+    entries = [path for path in root.iterdir() if path.name not in {_OF_A_NEW_DISK, *layout.public}]
+    own = [path for path in entries if _is_own(path, layout)]
+    is_shared = len(own) < len(entries)
+    if not is_shared:
+        with suppress(OSError):  # a network's disk may refuse: the entries count then
+            os.chown(root, owner, -1)
+        with suppress(OSError):
+            root.chmod(root.stat().st_mode & stat.S_ISGID | layout.mode)
+    root_mode = root.stat().st_mode
+    for path in own:
+        if not _close(path) and root_mode & stat.S_IXOTH:
+            raise StaysOpen(path)
+    if root_mode & _PASSAGE:
+        _create_closed(root, layout)
+
+
+def _is_own(path: Path, layout: RootLayout) -> bool:
+    if path.name in layout.marked:
+        is_empty = path.is_dir() and not any(path.glob("*"))
+        return is_empty or any(any(path.glob(name)) for name in layout.marked[path.name])
+    names = (*layout.folders, *layout.files, *layout.patterns)
+    return any(fnmatchcase(path.name, name) for name in names)
+
+
+def _close(path: Path) -> bool:
+    """Take all rights from group and others; return False if every account still has some.
+
+    A link is followed only if we or root made it, as to a folder that was moved to another disk.
+    """
+    try:
+        if path.is_symlink() and path.lstat().st_uid not in {0, os.geteuid()}:
+            return False
+        mode = stat.S_IMODE(path.stat().st_mode)
+        if mode & _OF_OTHERS:
+            with suppress(OSError):  # the result is checked: some file systems ignore modes
+                path.chmod(mode & ~_OF_OTHERS)
+        return not path.stat().st_mode & stat.S_IRWXO
+    except FileNotFoundError:  # a temporary file
+        return True
+
+
+def _create_closed(root: Path, layout: RootLayout) -> None:
+    for name in layout.folders:
+        with suppress(FileExistsError):
+            (root / name).mkdir(mode=0o700)
+    for name in layout.files:
+        with suppress(FileExistsError):
+            (root / name).touch(mode=0o600, exist_ok=False)
