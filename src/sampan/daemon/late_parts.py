@@ -148,6 +148,9 @@ def _make_networks(core: Core, parts: Mechanisms, swarm: SwarmSeat) -> LocalNetw
 def _start_recorder(
     core: Core, parts: Mechanisms, containers: ContainerWiring, backups: BackupCoverage
 ) -> RecorderRouter:
+    async def read_backup_webhook() -> str:
+        return (await backups.results.read_settings()).webhook
+
     recorder = Recorder(
         **core.shared,
         settings=parse_recording(core.config.recorder),
@@ -155,6 +158,7 @@ def _start_recorder(
         logs=containers.lifecycle.logs,
         trash=core.trash,
         histories=containers.replacer.histories,
+        read_backup_webhook=read_backup_webhook,
     )
     core.background.spawn(recorder.run(), what="recorder")
     return RecorderRouter(recorder=recorder, backups=backups)

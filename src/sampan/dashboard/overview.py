@@ -1,7 +1,6 @@
 """The overview: is all well?"""
 
 import asyncio
-import re
 import time
 from collections.abc import Iterable, Mapping
 from itertools import chain
@@ -9,10 +8,9 @@ from itertools import chain
 from sampan.dashboard.disk import DiskMeter
 from sampan.dashboard.engine import EngineReader, attempt
 from sampan.dashboard.rows import make_row
-from sampan.engine.containers.kinds import TRIAL_NAME
 from sampan.errors import SampanError
 from sampan.wire.recorder.records import EngineStatus, LoadPoint, LoadReport
-from sampan.wire.recorder.subjects import SubjectView
+from sampan.wire.recorder.subjects import SubjectView, is_service
 from sampan.wire.swarm_views import NodeView, ServiceView
 from sampan.wire.system import Info
 
@@ -20,7 +18,6 @@ _PAGE_ROWS = 60
 _FEW_SUBJECTS = 100  # more get coarser charts, which the engine sums up from hours
 _YOUNG_S = 2 * 3600  # a shorter history is drawn over an hour
 _ORDERS = {"processor": "Cpu", "memory": "Memory"}
-_NO_SERVICE = re.compile(f"[^/]* [^/]*|{TRIAL_NAME}-.*")  # "the backup", and its copies
 
 
 async def show_overview(
@@ -50,7 +47,7 @@ async def show_overview(
     if order := _ORDERS.get(query.get("sort", "")):
         chosen.sort(key=lambda row: -getattr(row.latest, order, -1))
     pages = [chosen[at : at + _PAGE_ROWS] for at in range(0, len(chosen), _PAGE_ROWS)]
-    gone = [one for one in subjects if not (one.Containers or _NO_SERVICE.fullmatch(one.Name))]
+    gone = [view for view in subjects if is_service(view.Name) and not view.Containers]
     return {
         "status": status,
         "host": host,

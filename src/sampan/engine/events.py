@@ -72,9 +72,9 @@ class EventLog:
         self.hidden: set[str] = set()  # containers whose events are dropped
         self.begun_ns = gotime.now_ns()
         self.notes: deque[EventNote] = deque(maxlen=_MOST_NOTES)  # the recorder takes them
-        self.on_note: Callable[[EventNote], object] = lambda _: None
-        # While this node leads a swarm: each node's and service's subject, with its fault or None.
-        self.list_swarm_faults: Callable[[], Mapping[str, RecordedFact | None]] | None = None
+        self.note_observers: list[Callable[[EventNote], None]] = []
+        # While this node leads a swarm, it has one: the swarm's subjects, with a fault or None.
+        self.swarm_judges: list[Callable[[], Mapping[str, RecordedFact | None]]] = []
         self.advisers: list[Callable[[], Awaitable[Sequence[Advice]]]] = []  # asked by `status`
         self.watches: list[ProblemWatch] = []  # asked by the recorder
 
@@ -115,7 +115,8 @@ class EventLog:
 
     def _add(self, note: EventNote) -> None:
         self.notes.append(note)
-        self.on_note(note)
+        for observer in self.note_observers:
+            observer(note)
 
     def open_problem(self, subject: str, what: str, detail: str, command: str) -> None:
         """Alert the owner once, and list the problem in `status` until `close_problem`.

@@ -3,12 +3,13 @@
 Receivers are in `alerts.json`, which a restore may replace at any time. Each has its own task while
 it has work, so one that is away delays no other. A message is removed after it was taken: a daemon
 that is killed at that moment sends it again, with the same `id`.
+
+The backups' webhook is a receiver too. It stands in their settings, and gets only their failures.
 """
 
 import asyncio
 import logging
-import socket
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from pathlib import Path
 
@@ -19,16 +20,17 @@ from sampan.engine.containers.live import Background
 from sampan.errors import AlreadyExists, InvalidArgument, NotFound, SampanError, Unavailable
 from sampan.lib.atomicfile import write_atomic
 from sampan.lib.concurrency.workers import Workers
-from sampan.lib.go.gotime import now_ns
 from sampan.lib.log import fields
 from sampan.lib.structs import Collaborator
 from sampan.lib.text.textfile import decode_text
-from sampan.recorder.delivery import AlertMessage, AlertReceiver, check_receiver, send
+from sampan.recorder import forms
+from sampan.recorder.delivery import AlertReceiver, DeliveryRefused, check_receiver, send
+from sampan.recorder.messages import TEST, QueuedMessage, make_notice
 from sampan.wire.recorder.records import ReceiverView
 
 log = logging.getLogger(__name__)
 
-HEARTBEAT_S = 180.0
+HEARTBEAT_S = 45.0  # Uptime Kuma expects one every 60 s, unless it is told otherwise
 FIRST_RETRY_S, _LAST_RETRY_S = 2.0, 120.0
 _GRACE_S = 3.0
 MOST_WAITING = 500  # for each receiver; the oldest are dropped
@@ -46,9 +48,12 @@ class Alerts(Collaborator):
     workers: Workers
     background: Background
     on_change: Callable[[], None]
-    waiting: dict[str, AlertMessage] = field(default_factory=dict)  # by receiver, oldest first
+    read_backup_webhook: Callable[[], Awaitable[str]]
+    waiting: dict[str, QueuedMessage] = field(default_factory=dict)  # by receiver, oldest first
     _receivers: dict[str, AlertReceiver] = field(default_factory=dict)
+    _backup_webhook: list[AlertReceiver] = field(default_factory=list)  # none or one
     _errors: dict[str, str] = field(default_factory=dict)
+    _refusals: dict[str, str] = field(default_factory=dict)
     _senders: dict[str, asyncio.Task[None]] = field(default_factory=dict)
     _editing: asyncio.Lock = field(default_factory=asyncio.Lock)
 
@@ -56,7 +61,14 @@ class Alerts(Collaborator):
         """Read the receivers; if their file is damaged, keep those that are known."""
         with suppress(Unavailable):  # `status` says so
             async with self._editing:
-                self._use(await self.workers.run(self._read))
+                self._use(await self._load())
+
+    async def _load(self) -> list[AlertReceiver]:
+        """Read the backups' webhook, and return the other receivers. Raises Unavailable."""
+        with suppress(SampanError, OSError, msgspec.DecodeError):  # the backups say so
+            url = await self.read_backup_webhook()
+            self._backup_webhook[:] = [AlertReceiver(url, form=forms.BACKUP)] if url else []
+        return await self.workers.run(self._read)
 
     def _read(self) -> list[AlertReceiver]:
         try:
@@ -69,7 +81,9 @@ class Alerts(Collaborator):
             raise Unavailable(f"can't read the receivers in {self.path}: {error}") from error
 
     def _use(self, receivers: Sequence[AlertReceiver]) -> None:
-        self._receivers = {one.id: one for one in receivers}
+        self._receivers = {
+            receiver.id: receiver for receiver in (*receivers, *self._backup_webhook)
+        }
         for key in [key for key in self.waiting if key.split()[0] not in self._receivers]:
             del self.waiting[key]
         for gone in self._senders.keys() - self._receivers.keys():
@@ -85,8 +99,8 @@ class Alerts(Collaborator):
         """Add a receiver. Raises InvalidArgument, Unsupported (no Apprise) and AlreadyExists."""
         await check_receiver(receiver)
         async with self._editing:
-            known = await self.workers.run(self._read)
-            if any(one.id == receiver.id for one in known):
+            known = await self._load()
+            if any(other.id == receiver.id for other in known):
                 raise AlreadyExists(f"{receiver.address} is a receiver already: {receiver.id}")
             await self._store([*known, receiver])
         return self._describe(receiver)
@@ -94,38 +108,69 @@ class Alerts(Collaborator):
     async def remove(self, text: str) -> None:
         """Remove a receiver, by its id or URL, and its waiting messages. Raises NotFound."""
         async with self._editing:
-            known = await self.workers.run(self._read)
+            known = await self._load()
+            if any(text.strip() == webhook.id for webhook in self._backup_webhook):
+                raise InvalidArgument(
+                    "that is the backups' webhook", hint="`sampan backup --webhook ''` removes it"
+                )
             gone = _choose(known, text)
-            await self._store([one for one in known if one not in gone])
+            await self._store([receiver for receiver in known if receiver not in gone])
 
     async def describe(self) -> list[ReceiverView]:
         """Return the receivers. Raises Unavailable."""
-        return [self._describe(one) for one in await self.workers.run(self._read)]
+        receivers = await self._load()
+        return list(map(self._describe, receivers + self._backup_webhook))
 
-    def _describe(self, one: AlertReceiver) -> ReceiverView:
-        error = self._errors.get(one.id, "")
-        return ReceiverView(one.id, one.kind, one.address, len(self._list_keys(one)), error)
+    def _describe(self, receiver: AlertReceiver) -> ReceiverView:
+        return ReceiverView(
+            Id=receiver.id,
+            Kind=receiver.kind,
+            Address=receiver.address,
+            Waiting=len(self._list_keys(receiver)),
+            Error=self._errors.get(receiver.id, ""),
+            Refusal=self._refusals.get(receiver.id, ""),
+        )
 
     async def test(self, text: str) -> list[ReceiverView]:
-        """Send a message to one receiver or to all, now; return how each attempt went."""
-        receivers = await self.workers.run(self._read)
-        title = f"{socket.gethostname()}: this is a test of Sampan's alerts"
-        message = AlertMessage(text=title, title=title, event="test", time=now_ns() / 1e9)
-        chosen = _choose(receivers, text) if text else receivers
-        await asyncio.gather(*(self._try(one, message) for one in chosen))
-        return [self._describe(one) for one in chosen]
+        """Send a message to one receiver or to all, now; return how each attempt went.
+
+        The backups' webhook expects only failures, so it is tried only if it is named.
+        """
+        receivers = await self._load()
+        message = make_notice("this is a test of Sampan's alerts", TEST)
+        chosen = _choose(receivers + self._backup_webhook, text) if text else receivers
+        for receiver in chosen:
+            self._refusals.pop(receiver.id, None)
+        await asyncio.gather(*(self._try(receiver, message) for receiver in chosen))
+        return list(map(self._describe, chosen))
 
     async def has_receivers(self) -> bool:
         await self.reread()
-        return not all(one.is_heartbeat for one in self._receivers.values())
+        return any(receiver.gets_alerts for receiver in self._receivers.values())
 
-    def put(self, message: AlertMessage) -> None:
+    def put(self, message: QueuedMessage) -> None:
         """Queue a message for each receiver. `deliver` sends it, once it has been stored."""
         for receiver in self._receivers.values():
-            if not receiver.is_heartbeat:
-                self.waiting[f"{_KEY}{receiver.id} {message.id}"] = message
-                for key in self._list_keys(receiver)[:-MOST_WAITING]:
-                    del self.waiting[key]
+            if receiver.gets_alerts:
+                self._queue(receiver, message)
+
+    async def put_backup_failure(self, message: QueuedMessage) -> None:
+        """Queue a message for the backups' webhook, if they have one."""
+        await self.reread()
+        for receiver in self._backup_webhook:
+            self._receivers[receiver.id] = receiver  # also while alerts.json is damaged
+            self._queue(receiver, message)
+
+    def _queue(self, receiver: AlertReceiver, message: QueuedMessage) -> None:
+        self.waiting[f"{_KEY}{receiver.id} {message.id}"] = message
+        for key in self._list_keys(receiver)[:-MOST_WAITING]:
+            del self.waiting[key]
+
+    def drop_foreign_text(self, is_doomed: Callable[[str], bool]) -> None:
+        """Remove the output of some containers, by their id, from the waiting messages."""
+        for key, message in self.waiting.items():
+            if message.container is None or (message.container and is_doomed(message.container)):
+                self.waiting[key] = message.drop_foreign_text()
 
     def deliver(self) -> None:
         """Start a task for each receiver that has work and no task."""
@@ -140,8 +185,7 @@ class Alerts(Collaborator):
 
     async def _serve(self, receiver: AlertReceiver) -> None:
         while receiver.is_heartbeat:
-            await self._try(receiver, None)
-            await asyncio.sleep(HEARTBEAT_S)
+            await asyncio.gather(self._try(receiver, None), asyncio.sleep(HEARTBEAT_S))
         pause_s = 0.0
         while keys := self._list_keys(receiver):
             attempt = asyncio.ensure_future(self._send_next(receiver, keys[0]))
@@ -154,14 +198,27 @@ class Alerts(Collaborator):
             await asyncio.sleep(pause_s)
 
     async def _send_next(self, receiver: AlertReceiver, key: str) -> bool:
-        """Send a message, and remove it if it was taken or never will be; return whether so."""
-        error = await self._try(receiver, self.waiting[key]) if key in self.waiting else None
-        if is_done := error is None or isinstance(error, InvalidArgument):
-            self.waiting.pop(key, None)
-            self.on_change()
-        return is_done
+        """Send a message, and remove it if it was taken or never will be; return whether so.
 
-    async def _try(self, to: AlertReceiver, message: AlertMessage | None) -> SampanError | None:
+        A message that is refused is tried again at once, without the container's output.
+        """
+        message = self.waiting.get(key)
+        if message is None:
+            return True
+        error = await self._try(receiver, message)
+        if isinstance(error, DeliveryRefused):
+            plain = message.drop_foreign_text()
+            if plain.text != message.text:
+                error = await self._try(receiver, plain)
+        if isinstance(error, DeliveryRefused) and error.is_final:
+            self._refusals[receiver.id] = error.message
+        elif error:
+            return False
+        self.waiting.pop(key, None)
+        self.on_change()
+        return True
+
+    async def _try(self, to: AlertReceiver, message: QueuedMessage | None) -> SampanError | None:
         """Send a message or a heartbeat once; remember and return the failure."""
         try:
             await send(to, message, self.workers)

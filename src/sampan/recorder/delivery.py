@@ -7,56 +7,76 @@ import asyncio
 import hashlib
 import os
 import re
-import socket
-from collections.abc import Sequence
 from contextlib import suppress
-from urllib.parse import urlsplit
+from urllib.parse import parse_qs, urlsplit
 
 import aiohttp
-import msgspec
-from msgspec import Struct, field
+from msgspec import Struct
 
 from sampan.errors import InvalidArgument, Unavailable, Unsupported
 from sampan.lib.concurrency.workers import Workers
-from sampan.lib.go.gotime import now_ns
 from sampan.lib.needs import APPRISE
 from sampan.lib.tls import client_context
-from sampan.lib.web.bodies import open_session
+from sampan.lib.web.bodies import open_session, read_up_to
 from sampan.lib.web.failures import describe_failure
 from sampan.lib.web.proxies import read_proxies
+from sampan.recorder import forms
 from sampan.recorder.facts import clean
+from sampan.recorder.messages import PROBLEM, RESOLVED, QueuedMessage
+from sampan.wire.recorder.wording import MAIL_FORM
 
 LIMIT_S = 30.0
-_REFUSALS = frozenset({400, 413, 415, 422})  # of the message; other statuses are the receiver's
-_LOOKS = {"problem": "failure", "resolved": "success", "test": "info"}
+_REFUSALS = frozenset({400, 413, 415, 422})  # of the message, for good
+_MAYBE_REFUSALS = frozenset({403, 406, 500})  # as from a firewall that dislikes a log line
+_WORTH_WAITING = frozenset({408, 429})
+_REASON_BYTES = 1000
+_LOOKS = {PROBLEM: "failure", RESOLVED: "success"}
+# What the services take, less the room for a title. Apprise cuts others' texts at their end.
+_APPRISE_BYTES = {"discord": 1700, "tgram": 3600, "pover": 1000, "ntfy": 3600, "ntfys": 3600}
+_APPRISE_STATUS = re.compile(r"error=(\d{3})\b")  # its exit status is 1 for every failure
+_MAIL_ADDRESS = re.compile(r"(mailto:)?[^\s:/@]+@[^\s:/@]+")
 
 
-class AlertMessage(Struct, frozen=True, kw_only=True):
-    """The JSON that a webhook gets. `event` is problem, resolved or test."""
+class DeliveryRefused(Unavailable):
+    """The receiver has answered with an error that may be due to the message's text.
 
-    text: str
-    title: str
-    event: str
-    kind: str = ""
-    subject: str = ""
-    time: float = 0.0
-    lines: Sequence[str] = ()
-    host: str = field(default_factory=socket.gethostname)
-    id: str = field(default_factory=lambda: str(now_ns()))
+    With `is_final`, the same message will never be taken.
+    """
+
+    def __init__(self, reason: str, *, is_final: bool) -> None:
+        super().__init__(reason)
+        self.is_final = is_final
 
 
 class AlertReceiver(Struct, frozen=True):
+    """`form` is one of forms.py; a receiver from before there were forms has none."""
+
     url: str
     is_heartbeat: bool = False
+    form: str = ""
 
     @property
     def id(self) -> str:
-        return hashlib.sha256(self.url.encode()).hexdigest()[:8]
+        key = f"backup {self.url}" if self.form == forms.BACKUP else self.url
+        return hashlib.sha256(key.encode()).hexdigest()[:8]
+
+    @property
+    def gets_alerts(self) -> bool:
+        return not self.is_heartbeat and self.form != forms.BACKUP
 
     @property
     def kind(self) -> str:
-        is_http = self.url.lower().startswith(("http://", "https://"))
-        return "heartbeat" if self.is_heartbeat else "webhook" if is_http else "apprise"
+        if self.is_heartbeat:
+            return "heartbeat"
+        if not self.url.lower().startswith(("http://", "https://")):
+            return "apprise"
+        form = self.form or self.choose_form()
+        return "webhook" if form == forms.JSON else form
+
+    def choose_form(self) -> str:
+        """Return the receiver's form, unless its service is known to take only its own."""
+        recognized = forms.recognize(self.url)
+        return recognized if recognized in forms.REFUSING_JSON else self.form or forms.JSON
 
     @property
     def address(self) -> str:
@@ -70,6 +90,8 @@ class AlertReceiver(Struct, frozen=True):
 async def check_receiver(receiver: AlertReceiver) -> None:
     """Raise InvalidArgument if nothing can be sent to the URL, Unsupported without Apprise."""
     url = receiver.url
+    if _MAIL_ADDRESS.fullmatch(url):
+        raise InvalidArgument(f"mail needs a server to send it: write {MAIL_FORM}")
     if "://" not in url or not url.isprintable() or " " in url:
         raise InvalidArgument(
             "a receiver is a URL without spaces, such as https://example.com/hook"
@@ -89,37 +111,66 @@ async def check_receiver(receiver: AlertReceiver) -> None:
     )
 
 
-async def send(receiver: AlertReceiver, message: AlertMessage | None, workers: Workers) -> None:
+async def send(receiver: AlertReceiver, message: QueuedMessage | None, workers: Workers) -> None:
     """Send a message, or call a heartbeat's URL.
 
-    Raises InvalidArgument if the receiver refuses this very message, Unavailable or Unsupported.
+    Raises DeliveryRefused, Unavailable or Unsupported.
     """
     if message and receiver.kind == "apprise":
-        title = f"--title={message.title}"
-        status, said = await _run_apprise(
-            receiver.url, message.text, title, "-n", _LOOKS[message.event]
-        )
-        if status:
-            raise Unavailable(f"Apprise failed: {said}")
+        await _send_by_apprise(receiver.url, message)
         return
+    request = None
+    if message and not receiver.is_heartbeat:
+        request = forms.render(receiver.choose_form(), message)
     try:
         async with (
             open_session(timeout=aiohttp.ClientTimeout(total=LIMIT_S)) as session,
             session.request(
-                "GET" if receiver.is_heartbeat else "POST",
+                "POST" if request else "GET",
                 receiver.url,
-                data=None if receiver.is_heartbeat else msgspec.json.encode(message),
-                headers={"Content-Type": "application/json"},
+                data=request.body if request else None,
+                headers=request.headers if request else None,
                 ssl=await workers.run(client_context),
                 proxy=read_proxies(os.environ).find(receiver.url),
-                allow_redirects=receiver.is_heartbeat,  # a redirected POST loses its body
+                allow_redirects=request is None,  # a redirected POST loses its body
             ) as answer,
         ):
-            status, said = answer.status, clean(answer.reason or "")
+            if answer.status < 300:
+                return
+            reason = await _read_reason(answer, receiver)
     except (aiohttp.ClientError, OSError, ValueError) as error:
         raise Unavailable(_hide_url(describe_failure(error), receiver)) from error
-    if status >= 300:
-        raise (InvalidArgument if status in _REFUSALS else Unavailable)(f"HTTP {status} {said}")
+    if answer.status in _REFUSALS | _MAYBE_REFUSALS:
+        raise DeliveryRefused(reason, is_final=answer.status in _REFUSALS)
+    raise Unavailable(reason)
+
+
+async def _read_reason(answer: aiohttp.ClientResponse, receiver: AlertReceiver) -> str:
+    """Return a failure's status, with the service's own words unless they are a whole page."""
+    reason = f"HTTP {answer.status} {clean(answer.reason or '')}"
+    body = b""
+    if answer.content_type != "text/html":
+        with suppress(aiohttp.ClientError, OSError):
+            body = await read_up_to(answer, _REASON_BYTES)
+    words = " ".join(body.decode(errors="replace").split())
+    return f"{reason}: {_hide_url(words, receiver)}" if words else reason
+
+
+async def _send_by_apprise(url: str, message: QueuedMessage) -> None:
+    scheme = url.partition("://")[0].lower()
+    text = message.fit(_APPRISE_BYTES[scheme]) if scheme in _APPRISE_BYTES else message.text
+    if "overflow" not in parse_qs(url.partition("?")[2]):
+        url += "&overflow=truncate" if "?" in url else "?overflow=truncate"
+    look = _LOOKS.get(message.event, "info")
+    has_failed, said = await _run_apprise(url, text, f"--title={message.title}", "-n", look)
+    if not has_failed:
+        return
+    found = _APPRISE_STATUS.search(said)
+    status = int(found[1]) if found else 0
+    # One URL may have several chats. Those that took the message would get it at each attempt.
+    if 400 <= status < 500 and status not in _WORTH_WAITING:
+        raise DeliveryRefused(f"Apprise failed: {said}", is_final=True)
+    raise Unavailable(f"Apprise failed: {said}")
 
 
 async def _run_apprise(url: str, body: str, *arguments: str) -> tuple[int, str]:

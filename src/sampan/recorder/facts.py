@@ -6,6 +6,7 @@ from collections.abc import Iterable, Sequence
 from msgspec import Struct
 from msgspec.structs import replace
 
+from sampan.engine.containers import kinds
 from sampan.engine.containers.record import Container
 from sampan.lib.text.latepattern import compile_late
 from sampan.wire.recorder.commands import join_command
@@ -27,10 +28,14 @@ ENDINGS = frozenset({STOPPED, FINISHED, REMOVED})
 CRASHES = frozenset({EXITED, OOM, START_FAILED})
 FAULTS = CRASHES | {MEMORY, UNHEALTHY, UPDATE_FAILED, SWARM_FAULT, FAILED}
 LOOP_CRASHES = 3
-RECOVERED = "recovered"  # the words of an `over` for a subject that runs
+RECOVERED = "recovered"  # the `Ending` of a problem whose subject runs
+QUOTING = (UNHEALTHY, UPDATE_FAILED, OVER)  # the kinds that may hold a container's output
+FAILING_CHECK = ": its health check fails"
 
 _PASSING_NAME = compile_late(r"^[0-9a-f]{12}_")  # as Compose names a replacement
-_SHOWN = {code: " " if code == 9 else None for code in (*range(32), *range(127, 160))}
+_CONTROLS = (*range(32), *range(127, 160))
+_REORDERING = (0x61C, 0x200E, 0x200F, *range(0x202A, 0x202F), *range(0x2066, 0x206A))
+_SHOWN = {code: " " if code == 9 else None for code in (*_CONTROLS, *_REORDERING)}
 
 
 class Problem(Struct, frozen=True):
@@ -70,6 +75,17 @@ def add_text(fact: RecordedFact) -> RecordedFact:
     return replace(fact, Text=f"{fact.Subject} {tell(fact.What, fact.Time, fact.Detail)}")
 
 
+def drop_quote(fact: RecordedFact) -> RecordedFact:
+    """Return the fact, and the problem that it ends, without the output of a health check."""
+    if fact.Problem:
+        return replace(fact, Problem=drop_quote(fact.Problem))
+    if fact.Kind == UNHEALTHY:  # older releases didn't mark the quote
+        return replace(fact, Detail=FAILING_CHECK, Quote="", Text="")
+    if fact.Quote:
+        return replace(fact, Detail=fact.Detail.replace(fact.Quote, "…"), Quote="", Text="")
+    return fact
+
+
 def get_name(container: Container) -> str:
     """Return the name by which users know a container, also while an update changes it."""
     return _PASSING_NAME.sub("", container.known_name)
@@ -77,6 +93,8 @@ def get_name(container: Container) -> str:
 
 def find_subject(container: Container) -> str:
     """Return the key of a container's history: its service, as one clean line."""
+    if container.kind is kinds.TRIAL:
+        return f"copy {container.name}"
     return clean(container.service)
 
 
@@ -87,6 +105,6 @@ def make_command(verb: str, *names: str) -> str:
 
 
 def clean(text: str, length: int = 300) -> str:
-    """Return foreign text as one short line, without anything that steers a terminal."""
+    """Return foreign text as one short line, without anything that steers or reorders."""
     text = " ".join(text.splitlines()).translate(_SHOWN).rstrip()
     return text if len(text) <= length else f"{text[: length - 1]}…"

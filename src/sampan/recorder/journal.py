@@ -1,36 +1,42 @@
 """Turn notes into the rows of the recorder's file, and read events back. Blocks, but for `add`.
 
-Rows that the disk doesn't take wait in memory, the newest of them, for the next write.
+Rows that the disk doesn't take wait in memory, the newest of them, for the next write. A
+burst costs a bounded time: an event is cut to a few kB, and of the events that wait only the newest
+are kept, as many as fit into a quarter of the file.
 """
 
 import logging
 import time
 import zlib
 from collections import deque
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 
 import msgspec
+from msgspec.structs import replace
 
 from sampan.engine.causes import HEALTH_CHECK
 from sampan.engine.containers.record import Container
 from sampan.engine.events import EngineEvent, EventNote
 from sampan.errors import Unavailable
 from sampan.lib.go.gotime import now_ns
+from sampan.lib.labels import COMPOSE, PREFIX
 from sampan.lib.log import fields
 from sampan.lib.units import NANOS
 from sampan.recorder import trimming
 from sampan.recorder.alerts import is_message_key
-from sampan.recorder.delivery import AlertMessage
-from sampan.recorder.facts import Problem, find_subject
+from sampan.recorder.facts import QUOTING, Problem, drop_quote, find_subject
+from sampan.recorder.messages import QueuedMessage
 from sampan.recorder.narrator import FactEntry, ImageVersion, Narrator, read_version
 from sampan.recorder.settings import RecorderSettings
-from sampan.recorder.store import RecorderStore, Row
-from sampan.wire.recorder.records import RunLine
+from sampan.recorder.store import RecorderStore, Row, decode_row
+from sampan.wire.recorder.records import RecordedFact, RunLine
 
 log = logging.getLogger(__name__)
 
-_UNWRITTEN = 5000
+_UNWRITTEN = 5000  # facts
+_EVENT_CHARACTERS = 8000  # of an event's attributes, and of its action
+_ROW_BYTES = 200  # beside its body
 _EVENTS_AT_ONCE = 500
 _EXPIRE_S = 600.0
 
@@ -42,20 +48,23 @@ class RecorderJournal:
         self.store, self._settings = store, settings
         self.failure = ""
         self._narrator = Narrator(self._swap_image)
-        self._unwritten: deque[Row | FactEntry] = deque(maxlen=_UNWRITTEN)
+        self._facts: deque[FactEntry] = deque(maxlen=_UNWRITTEN)  # that aren't written yet
+        self._events: deque[Row] = deque()  # likewise
         self._images: dict[str, ImageVersion] = {}  # that aren't written yet
         self._base = now_ns()  # makes the numbers of this daemon's events unique
         self._expired_s: float | None = None
 
-    def load_state(self) -> tuple[dict[str, Problem], dict[str, AlertMessage]]:
+    def load_state(self) -> tuple[dict[str, Problem], dict[str, QueuedMessage]]:
         """Return the open problems and the waiting messages. Raises Unavailable."""
-        problems, messages = {}, {}
-        with self.store.using() as connection:
-            for key, body in connection.execute("SELECT * FROM state ORDER BY key"):
-                if is_message_key(key):
-                    messages[key] = msgspec.json.decode(body, type=AlertMessage)
-                else:
-                    problems[key] = msgspec.json.decode(body, type=Problem)
+        problems: dict[str, Problem] = {}
+        messages: dict[str, QueuedMessage] = {}
+        for key, body in self.store.query("SELECT * FROM state ORDER BY key"):
+            if is_message_key(key) and (message := decode_row(body, QueuedMessage)):
+                messages[key] = message
+            elif problem := decode_row(body, Problem):
+                problems[key] = problem
+            else:
+                log.warning(fields("recorder.state_unreadable", key=key.strip()))
         self.store.saved = {**problems, **messages}
         return problems, messages
 
@@ -90,12 +99,15 @@ class RecorderJournal:
                     owner = event.attributes.get("container", event.actor_id)
                     subject = subjects.get(owner) or f"{event.type} events"
                     head = subject, event.time_ns / NANOS, self._base + event.number
-                    body = msgspec.json.encode(event)
-                    self._unwritten.append((*head, None, None, None, body, None))
+                    body = msgspec.json.encode(_shorten(event))
+                    self._events.append((*head, None, None, None, body, None))
                 if entry := self._narrator.tell(note):
                     entries.append(entry)
             except Exception:  # one odd note mustn't cost the others
                 log.exception(fields("recorder.note_lost", action=event.action))
+        excess_bytes = sum(map(_measure, self._events)) - self._settings.max_bytes // 4
+        while excess_bytes > 0:
+            excess_bytes -= _measure(self._events.popleft())
         return entries
 
     def _swap_image(self, subject: str, image: ImageVersion) -> ImageVersion | None:
@@ -103,29 +115,62 @@ class RecorderJournal:
         with suppress(Unavailable), self.store.using() as connection:
             statement = "SELECT image FROM subjects WHERE name = ? AND image NOT NULL"
             for (body,) in () if before else connection.execute(statement, (subject,)):
-                before = msgspec.json.decode(body, type=ImageVersion)
+                before = decode_row(body, ImageVersion)
         return before
 
     def add(self, entry: FactEntry) -> None:
-        self._unwritten.append(entry)
+        self._facts.append(entry)
 
     def is_behind(self, state: Mapping[str, object]) -> bool:
-        return bool(self._unwritten or self._images) or state != self.store.saved
+        return bool(self._facts or self._events or self._images) or state != self.store.saved
 
     def write(self, state: Mapping[str, object]) -> None:
-        """Write the queued rows and the state, and keep the file within its size."""
-        queued = self._unwritten if self._settings.keep_s else ()
-        rows = [_make_row(one) if isinstance(one, FactEntry) else one for one in queued]
-        images = [(name, msgspec.json.encode(one)) for name, one in self._images.items()]
+        """Write the facts with the state, then the events, and keep the file within its size."""
+        if not self._settings.keep_s:
+            self._facts.clear()
+            self._events.clear()
+        images = [(name, msgspec.json.encode(image)) for name, image in self._images.items()]
         try:
-            self.store.write(rows, images, state)
-            self._unwritten.clear()
-            self._images, self.failure = {}, ""
+            self.store.write(list(map(_make_row, self._facts)), images, state)
+            self._facts.clear()
+            self._images = {}
+            while self._events:
+                self._write_some_events(state)
+            self.failure = ""
             trimming.make_room(self.store, self._settings)
         except Unavailable as error:
             if not self.failure:
                 log.warning(fields("recorder.not_written", why=error.message))
             self.failure = error.message
+
+    def _write_some_events(self, state: Mapping[str, object]) -> None:
+        """Write the oldest events, at most a twentieth of the file, and make room for more."""
+        rows: list[Row] = []
+        room_bytes = self._settings.max_bytes // 20
+        for row in self._events:
+            rows.append(row)
+            room_bytes -= _measure(row)
+            if room_bytes < 0:
+                break
+        self.store.write(rows, (), state)
+        for _ in rows:
+            self._events.popleft()
+        if self._events:
+            trimming.make_room(self.store, self._settings)
+
+    def forget_output(self, is_doomed: Callable[[str], bool]) -> None:
+        """Delete the log lines and health checks' output of containers, by their id, and leave
+        no trace in the files. Raises Unavailable.
+        """
+        statement = "SELECT id, body FROM records WHERE number = 0 AND kind IN (?, ?, ?)"
+        changes = []
+        for key, body in self.store.query(statement, *QUOTING):
+            fact = decode_row(body, RecordedFact)
+            if fact and is_doomed((fact.Problem or fact).ContainerId) and drop_quote(fact) != fact:
+                changes.append((msgspec.json.encode(drop_quote(fact)), key))
+        with self.store.using() as connection:
+            connection.executemany("UPDATE records SET body = ? WHERE id = ?", changes)
+        self.store.delete_logs(is_doomed)
 
     def add_samples(self, samples: Mapping[str, Sequence[int]]) -> None:
         if samples and self._settings.keep_s:
@@ -149,11 +194,35 @@ class RecorderJournal:
             AND number != 0 AND NOT (number >= ? AND number < ?) ORDER BY id LIMIT ?"""
         times = span_ns[0] / NANOS - 1, span_ns[1] / NANOS + 1
         values = after, *times, self._base + first, self._base + 10**9, _EVENTS_AT_ONCE
-        with self.store.using() as connection:
-            rows = connection.execute(statement, values).fetchall()
-            events = [msgspec.json.decode(body, type=EngineEvent) for _, body in rows]
-        found = [one for one in events if span_ns[0] <= one.time_ns <= span_ns[1]]
+        rows = self.store.query(statement, *values)
+        events = [decode_row(body, EngineEvent) for _, body in rows]
+        found = [event for event in events if event and span_ns[0] <= event.time_ns <= span_ns[1]]
         return rows[-1][0] if rows else 0, found
+
+
+def _shorten(event: EngineEvent) -> EngineEvent:
+    """Return an event without the labels that don't fit; the longest of others' go first."""
+    attributes = event.attributes
+    room = _EVENT_CHARACTERS
+    size = sum(map(len, attributes)) + sum(map(len, attributes.values()))
+    if size + len(event.action) <= room:
+        return event
+
+    def rank(key: str) -> tuple[bool, int]:
+        is_foreign = "." in key and not key.startswith((COMPOSE, PREFIX))
+        return is_foreign, len(key) + len(attributes[key])
+
+    kept = {}
+    for key in sorted(attributes, key=rank):
+        size = len(key) + len(attributes[key])
+        if size <= room:
+            kept[key] = attributes[key]
+            room -= size
+    return replace(event, action=event.action[:_EVENT_CHARACTERS], attributes=kept)
+
+
+def _measure(row: Row) -> int:
+    return _ROW_BYTES + sum(len(value) for value in row if isinstance(value, bytes))
 
 
 def _make_row(entry: FactEntry) -> Row:

@@ -5,7 +5,7 @@ client's signal came just before it. Runs in a worker thread, one batch at a tim
 """
 
 import signal
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 
 from msgspec import Struct
@@ -15,7 +15,7 @@ from sampan.engine.containers.kinds import JOB_RUN
 from sampan.engine.containers.record import HEALTH_UNHEALTHY, RETIRED, Container
 from sampan.engine.events import EngineEvent, EventNote, RunEnd
 from sampan.lib.ids import short
-from sampan.lib.labels import ALERTS
+from sampan.lib.labels import ALERTS, TRASH
 from sampan.lib.units import NANOS
 from sampan.logs.jsonfile import JsonLogRecord
 from sampan.recorder import facts
@@ -38,6 +38,12 @@ _PLAIN = {
     "update": (facts.CHANGED, "had its limits changed"),
     "pause": (facts.OTHER, "was paused"),
     "unpause": (facts.OTHER, "was resumed"),
+}
+_BACKUP_WORDS = {
+    "save": "was completed",
+    "test": "passed",
+    "missed": "was missed",
+    "prune-failed": "couldn't remove old backups",
 }
 
 _Told = tuple[str, str, str]  # kind, what, detail
@@ -86,6 +92,7 @@ class Narrator:
         self._swap_image = swap_image
         self._signals: dict[str, EngineEvent] = {}  # the last to each container's present run
         self._job_ends: dict[str, RecordedFact] = {}  # of each job's last container
+        self._checked: set[str] = set()  # updates' new containers that had a health check
 
     def tell(self, note: EventNote) -> FactEntry | None:
         """Return the fact that a note states, if it is worth a line of a story."""
@@ -108,6 +115,7 @@ class Narrator:
             Time=event.time_ns / NANOS,
             What=told[1],
             Detail=told[2],
+            Quote=self._find_quote(note, told[0]),
             Container=facts.get_name(container),
             ContainerId=event.attributes.get("new", "") if is_update else container.id,
             Command=make_command("why", subject),
@@ -117,6 +125,19 @@ class Narrator:
         return FactEntry(
             fact, self._is_quiet(container, fact, note.end), note.end.lines if note.end else None
         )
+
+    def _find_quote(self, note: EventNote, kind: str) -> str:
+        """Return the part of a fact's detail that may hold a health check's output."""
+        container = note.container
+        given = note.event.attributes
+        if container and kind == facts.UNHEALTHY:
+            return _read_output(container, given)
+        if container and kind == facts.TRIAL and container.state.health:
+            self._checked.add(container.id)
+        if kind == facts.UPDATE_FAILED and given.get("new") in self._checked:
+            self._checked.remove(given["new"])
+            return clean(given["reason"])
+        return ""
 
     def _is_quiet(self, container: Container, fact: RecordedFact, end: RunEnd | None) -> bool:
         if fact.Kind == facts.STOPPED:  # by the engine, which doesn't make a problem go away
@@ -191,7 +212,8 @@ class Narrator:
         if event.type == "backup" and (reason or action in {"save", "test"}):
             subject, command = RESTORE_TEST if "test" in action else BACKUP, "sampan backup ls"
             kind = facts.FAILED if reason else kind
-            what, reason = _word_backup(action, given.get("result", ""), reason)
+            what = _word_backup(action, given.get("result", ""))
+            reason = given.get("reason", reason)
         elif event.type == "job":
             subject = f"job {subject}"
             command, run = make_command("why", subject), self._job_ends.pop(subject, None)
@@ -214,14 +236,11 @@ class Narrator:
         )
 
 
-def _word_backup(action: str, result: str, reason: str) -> tuple[str, str]:
-    """Return what a backup or its test did, and the reason without a repetition of that."""
-    words = {"save": "was completed", "test": "passed", "missed": "was missed"}
-    what = "was left incomplete" if result == "incomplete" else words.get(action, "failed")
-    head, _, rest = reason.partition(": ")
-    if action == "prune-failed":
-        return "couldn't remove old backups", reason
-    return what, rest if rest and head.endswith(("failed", "missed", "incomplete")) else reason
+def _word_backup(action: str, result: str) -> str:
+    """Return what a backup or its test did."""
+    if result == "incomplete":
+        return "was left incomplete"
+    return _BACKUP_WORDS.get(action, "failed")
 
 
 def _tell_note(container: Container, event: EngineEvent) -> _Told | None:
@@ -241,9 +260,15 @@ def _tell_note(container: Container, event: EngineEvent) -> _Told | None:
         return None
     if given["status"] != HEALTH_UNHEALTHY:
         return facts.HEALTHY, "became healthy", ""
-    output = clean(given["output"].strip(), 200)
-    detail = f": its health check said “{output}”" if output else ": its health check fails"
+    output = _read_output(container, given)
+    detail = f": its health check said “{output}”" if output else facts.FAILING_CHECK
     return facts.UNHEALTHY, "became unhealthy", detail
+
+
+def _read_output(container: Container, given: Mapping[str, str]) -> str:
+    """Return a health check's output, unless nothing of the container is to be kept."""
+    is_private = container.own_labels.get(TRASH) == "false"
+    return "" if is_private else clean(given["output"].strip(), 200)
 
 
 def _tell_exit(container: Container, end: RunEnd) -> _Told:

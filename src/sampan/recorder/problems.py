@@ -7,7 +7,7 @@
 Times here are monotonic, and begin anew with each daemon.
 """
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 
 from msgspec.structs import replace
 
@@ -73,6 +73,12 @@ class Problems:
                 due.append(problem.summarize())
         return due
 
+    def drop_quotes(self, is_doomed: Callable[[str], bool]) -> None:
+        """Remove the health checks' output of some containers, by their id."""
+        for subject, problem in self.open.items():
+            if is_doomed(problem.fault.ContainerId):
+                self.open[subject] = replace(problem, fault=facts.drop_quote(problem.fault))
+
     def end_reported(self) -> list[RecordedFact]:
         """End the announced problems that a `succeeded` has followed; return the ends."""
         found = [one for one in self.open.values() if one.is_announced]
@@ -113,7 +119,7 @@ class Problems:
         if any(_is_unwell(one, problem.since_s) for one in members):
             return None
         fault, calm = problem.fault, format_span(self._settings.calm_s)
-        ending = replace(fault, Kind=facts.OVER, Time=0, What=facts.RECOVERED, Detail="")
+        ending = replace(fault, Kind=facts.RECOVERED, Time=0, What="recovered", Detail="", Quote="")
         if any(one.state.running for one in members) or fault.Subject in (swarm or ()):
             old = " with its old version" * facts.is_update_owed(fault, members)
             return replace(ending, Detail=f"{old}, after {calm} without a fault")
@@ -123,7 +129,12 @@ class Problems:
             return replace(ending, Kind=facts.STOPPED, What="was found stopped")
         is_task = any(one.kind is TASK for one in members)
         if swarm is None and (is_task or fault.Kind == facts.SWARM_FAULT):
-            return replace(ending, What="was left to the swarm's leader", Detail=", another node")
+            return replace(
+                ending,
+                Kind=facts.OTHER,
+                What="was left to the swarm's leader",
+                Detail=", another node",
+            )
         is_gone = is_task or not members
         return replace(ending, Kind=facts.REMOVED, What="was gone") if is_gone else None
 
@@ -132,7 +143,8 @@ class Problems:
         del self.open[subject]
         self._opened_s.pop(subject, None)
         self._well_s.pop(subject, None)
-        return replace(ending, Kind=facts.OVER, Command="", Problem=problem.summarize(is_over=True))
+        ended = problem.summarize(is_over=True)
+        return replace(ending, Kind=facts.OVER, Ending=ending.Kind, Command="", Problem=ended)
 
 
 def _is_reported(problem: Problem) -> bool:

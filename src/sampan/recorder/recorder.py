@@ -8,7 +8,7 @@ go out while the disk is full, and none is lost or repeated when the daemon rest
 import asyncio
 import logging
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
@@ -19,6 +19,7 @@ from sampan.engine.containers.io.logs import LogReading
 from sampan.engine.containers.record import HEALTH_UNHEALTHY, Container
 from sampan.engine.containers.verb import ContainerVerb
 from sampan.engine.events import EventNote, RunEnd
+from sampan.engine.findings import ProblemFinding, ProblemWatch
 from sampan.engine.trash.store import Trash
 from sampan.engine.updates.history import ProjectHistories
 from sampan.errors import Unavailable
@@ -28,12 +29,14 @@ from sampan.recorder.alerts import Alerts
 from sampan.recorder.facts import find_subject
 from sampan.recorder.journal import RecorderJournal
 from sampan.recorder.load import FEW_INODES, DiskSpace, LoadSampler, measure_disk
+from sampan.recorder.messages import make_notice
 from sampan.recorder.narrator import FactEntry
 from sampan.recorder.problems import Problems
 from sampan.recorder.settings import RecorderSettings
 from sampan.recorder.store import RecorderStore
 from sampan.recorder.watching import Watches
 from sampan.runtime.task_spec import ExitStatus
+from sampan.wire.recorder.commands import join_command
 from sampan.wire.recorder.records import RecordedFact
 from sampan.wire.recorder.wording import format_bytes
 
@@ -54,6 +57,7 @@ class Recorder(ContainerVerb, kw_only=True, dict=True):
     logs: LogReading
     trash: Trash
     histories: ProjectHistories
+    read_backup_webhook: Callable[[], Awaitable[str]]
     _noted: asyncio.Event = field(default_factory=asyncio.Event)
     _urgent: asyncio.Event = field(default_factory=asyncio.Event)
     _writing: asyncio.Lock = field(default_factory=asyncio.Lock)
@@ -65,12 +69,19 @@ class Recorder(ContainerVerb, kw_only=True, dict=True):
         root = self.paths.data_root
         self.journal = RecorderJournal(RecorderStore(root / "recorder.db"), self.settings)
         self.problems, self.sampler = Problems(self.settings), LoadSampler(self.layout)
-        self.alerts = Alerts(root / "alerts.json", self.workers, self.background, self._hurry)
-        self.watches = Watches(self.events.watches, self.background)
+        self.alerts = Alerts(
+            root / "alerts.json",
+            self.workers,
+            self.background,
+            self._hurry,
+            self.read_backup_webhook,
+        )
+        own = [ProblemWatch("recorder", self._find_damage, "was cleared away")]
+        self.watches = Watches(own, self.events.watches, self.background)
 
     async def run(self) -> None:
         """Record and alert until cancelled."""
-        self.events.on_note = self._hear
+        self.events.note_observers.append(self._hear)
         look_s = 0.0
         while True:
             self._noted.clear()
@@ -93,6 +104,8 @@ class Recorder(ContainerVerb, kw_only=True, dict=True):
         event, end = note.event, note.end
         is_passing = note.container.auto_remove if note.container else event.number
         is_fault = end.status.code and not end.is_asked if end else not event.number
+        if event.action == "wait":  # of each foreground run
+            is_fault = False
         if (
             len(self.events.notes) > _NOTES_AT_ONCE
             or event.type == "backup"
@@ -114,6 +127,7 @@ class Recorder(ContainerVerb, kw_only=True, dict=True):
 
     async def refresh(self) -> None:
         """Ask the watches now, and announce or end their problems."""
+        await self.flush()  # the first use of the file may find it damaged
         await self.watches.ask()
         await self.background.finish(self._work(looks=False), what="recorder")
 
@@ -122,14 +136,20 @@ class Recorder(ContainerVerb, kw_only=True, dict=True):
         await self.workers.run(self.journal.store.close)
 
     async def forget_logs(self, identifiers: Sequence[str] | None) -> None:
-        """Delete the kept log lines of these containers, or of all that were removed."""
-        await self.flush()
-        present = {one.id for one in self.registry.list_all()}
+        """Delete the log lines and the health checks' output of these containers, or of all that
+        were removed: from the history, the open problems and the waiting messages.
+        """
+        present = {container.id for container in self.registry.list_all()}
 
         def is_doomed(identifier: str) -> bool:
             return identifier not in present if identifiers is None else identifier in identifiers
 
-        await self.workers.run(self.journal.store.delete_logs, is_doomed)
+        async with self._writing:
+            await self._take_notes()
+            self.problems.drop_quotes(is_doomed)
+            self.alerts.drop_foreign_text(is_doomed)
+            await self._write()
+            await self.workers.run(self.journal.forget_output, is_doomed)
 
     async def _work(self, *, looks: bool) -> None:
         async with self._writing:
@@ -154,6 +174,10 @@ class Recorder(ContainerVerb, kw_only=True, dict=True):
         batch = [notes.popleft() for _ in range(len(notes))]
         for entry in await self.workers.run(self.journal.narrate, batch) if batch else ():
             self._take(entry)
+        for event in (note.event for note in batch):
+            if event.type == "backup" and "error" in event.attributes:
+                notice = make_notice(event.attributes["error"], event.action, event.actor_id)
+                await self.alerts.put_backup_failure(notice)
         for entry in self.watches.take_news(self.problems.open):
             self._take(entry)
 
@@ -190,7 +214,7 @@ class Recorder(ContainerVerb, kw_only=True, dict=True):
             await self.workers.run(self.journal.write, state)
 
     async def _alert(self, fact: RecordedFact) -> None:
-        log.warning("%s", facts.add_text(fact).Text)
+        log.warning("%s", facts.add_text(facts.drop_quote(fact)).Text)  # nobody empties the log
         if await self.alerts.has_receivers():
             self.alerts.put(await self.open_stories().make_message(fact))
 
@@ -198,7 +222,12 @@ class Recorder(ContainerVerb, kw_only=True, dict=True):
         from sampan.recorder.story import Stories  # only engines with something to tell load it
 
         return Stories(
-            self.journal.store, self.problems.open, self.logs, self.trash, self.histories
+            self.journal.store,
+            self.problems.open,
+            self.logs,
+            self.trash,
+            self.histories,
+            self.watches.group_by_service(),
         )
 
     # --- looks ------------------------------------------------------------------------------------
@@ -210,9 +239,9 @@ class Recorder(ContainerVerb, kw_only=True, dict=True):
         await self.workers.run(self._measure, runs, containers)
         await self.alerts.reread()
         self._judge_disk(await self.workers.run(measure_disk, self.paths.data_root))
-        swarm = self.events.list_swarm_faults() if self.events.list_swarm_faults else None
+        swarm = self.events.swarm_judges[-1]() if self.events.swarm_judges else None
         self._judge_swarm(swarm or {})
-        held = self.watches.list_held()
+        held = self.watches.group_by_service()
         return self.problems.review(self.registry.list_all(), swarm, time.monotonic(), held)
 
     def _measure(self, runs: list[tuple[Container, str]], containers: Sequence[Container]) -> None:
@@ -222,6 +251,14 @@ class Recorder(ContainerVerb, kw_only=True, dict=True):
             if self._looks % _LOOKS_IN_A_SAMPLE == 0:
                 self.journal.add_samples(self.sampler.take_samples())
             self.journal.expire(containers)
+
+    async def _find_damage(self) -> list[ProblemFinding]:
+        files = await self.workers.run(self.journal.store.list_damaged)
+        if not files:
+            return []
+        detail = f"it lies in {files[0]}; the history, open problems and waiting alerts begin anew"
+        command = join_command(["rm", *map(str, files)])
+        return [ProblemFinding("the recorder's file", "was found damaged", detail, command)]
 
     def _judge_disk(self, room: DiskSpace) -> None:
         spare_bytes = sum(self.trash.list_measured().values())  # the trash gives way by itself

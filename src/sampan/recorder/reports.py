@@ -16,6 +16,7 @@ from sampan.engine.backups.coverage import BackupCoverage, BackupStatus
 from sampan.errors import Unavailable
 from sampan.recorder import facts
 from sampan.recorder.facts import add_text, clean, make_command
+from sampan.recorder.forms import BACKUP
 from sampan.recorder.load import measure_disk
 from sampan.recorder.recorder import Recorder
 from sampan.recorder.store import STEPS_S
@@ -62,7 +63,7 @@ async def report_status(recorder: Recorder, coverage: BackupCoverage) -> EngineS
                 told = f"{format_span(time.time() - one.Time)} ago it {one.What}"
                 advice.append(Advice(f"{one.Subject} is at its old version: {told}", one.Command))
     backups = None
-    with suppress(TimeoutError):
+    with suppress(TimeoutError, Unavailable):
         async with asyncio.timeout(_ANSWER_S):
             backups = await coverage.describe()
     unsaved = [one.name for one in backups.unsaved if not one.is_excluded] if backups else []
@@ -120,11 +121,17 @@ async def _advise_on_alerts(recorder: Recorder) -> list[Advice]:
     except Unavailable as error:
         return [Advice(f"Alerts may get lost: {error.message}")]
     advice = []
-    for one in receivers:
-        if one.Error:
-            text = f"{one.Address} isn't reached ({one.Waiting} alerts wait): {one.Error}"
-            advice.append(Advice(text, make_command("alerts test", one.Id)))
-    if all(one.Kind == "heartbeat" for one in receivers):
+    for receiver in receivers:
+        address = receiver.Address
+        command = make_command("alerts test", receiver.Id)
+        if receiver.Kind == BACKUP:
+            address = f"The backups' webhook {address}"
+        if receiver.Error:
+            text = f"{address} isn't reached ({receiver.Waiting} alerts wait): {receiver.Error}"
+            advice.append(Advice(text, command))
+        elif receiver.Refusal:
+            advice.append(Advice(f"{address} has refused an alert: {receiver.Refusal}", command))
+    if all(receiver.Kind in {"heartbeat", BACKUP} for receiver in receivers):
         advice.append(Advice("Nobody gets alerts", "sampan alerts add URL"))
     return advice
 

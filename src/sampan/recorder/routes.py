@@ -23,6 +23,7 @@ from sampan.lib.ids import SHORT
 from sampan.lib.structs import Collaborator
 from sampan.recorder.delivery import AlertReceiver
 from sampan.recorder.facts import find_subject
+from sampan.recorder.forms import recognize
 from sampan.recorder.recorder import Recorder
 from sampan.server.call import EngineCall
 from sampan.server.routers.events import parse_moment_ns
@@ -40,7 +41,8 @@ class RecorderRouter(Collaborator, kw_only=True):
         alerts = self.recorder.alerts
 
         def add(_call: EngineCall, asked: ReceiverRequest) -> object:
-            return alerts.add(AlertReceiver(asked.URL.strip(), asked.Heartbeat))
+            url = asked.URL.strip()
+            return alerts.add(AlertReceiver(url, asked.Heartbeat, recognize(url)))
 
         return [
             answer("GET /sampan/status", self._tell_status),

@@ -5,8 +5,9 @@
     samples    the load, summed into slots of a minute, ten minutes and an hour
     state      open problems and waiting messages
 
-Nothing here is needed to run a container. So a damaged file is replaced by an empty one, and every
-failure is an `Unavailable` that the recorder outlives.
+Nothing here is needed to run a container, so every failure is an `Unavailable` that the recorder
+outlives. A file that SQLite finds damaged is moved aside, and a new one begun. No other error
+changes the file, and a row that can't be decoded is passed over.
 """
 
 import logging
@@ -15,10 +16,11 @@ import sqlite3
 import time
 import zlib
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
+from datetime import datetime
 from pathlib import Path
 from threading import RLock
-from typing import Any
+from typing import Any, TypeVar
 
 import msgspec
 
@@ -58,10 +60,19 @@ _ADD_SAMPLE = """INSERT INTO samples
     ON CONFLICT DO UPDATE SET count = count + ?4, cpu = cpu + ?5, cpu_peak = max(cpu_peak, ?6),
     memory = memory + ?7, memory_peak = max(memory_peak, ?8), memory_limit = ?9,
     received = received + ?10, sent = sent + ?11"""
-# The others mean that the file isn't what we wrote.
-_PASSING = ("FULL", "IOERR", "CANTOPEN", "BUSY", "LOCKED", "READONLY", "NOMEM", "PERM")
+_DAMAGE = ("SQLITE_CORRUPT", "SQLITE_NOTADB")
+_ASIDE = ".damaged-"  # and the time
 
 Row = tuple[object, ...]
+Stored = TypeVar("Stored")
+
+
+def decode_row(body: bytes, kind: type[Stored]) -> Stored | None:
+    """Return the record in a row's body; None if this release can't read it."""
+    try:
+        return msgspec.json.decode(body, type=kind)
+    except (msgspec.DecodeError, TypeError, UnicodeDecodeError):
+        return None
 
 
 class RecorderStore:
@@ -81,14 +92,24 @@ class RecorderStore:
                 with self._connection or self._connect() as connection:
                     yield connection
             except (sqlite3.Error, OSError, msgspec.DecodeError, zlib.error) as error:
-                code = getattr(error, "sqlite_errorname", "").removeprefix("SQLITE_")
-                if not (isinstance(error, OSError) or code.startswith(_PASSING)):
+                if getattr(error, "sqlite_errorname", "").startswith(_DAMAGE):
                     log.error(fields("recorder.damaged", path=self.path, why=error))
-                    self.close()
-                    self.saved = {}
-                    for suffix in ("-wal", ""):
-                        Path(f"{self.path}{suffix}").unlink(missing_ok=True)
+                    with suppress(OSError):  # the next use tries again
+                        self._move_aside()
                 raise Unavailable(f"the recorder's file {self.path}: {error}") from error
+
+    def _move_aside(self) -> None:
+        self.close()
+        stamp = datetime.now().astimezone().strftime("%Y%m%d-%H%M%S.%f")
+        aside = f"{self.path}{_ASIDE}{stamp}"
+        with suppress(FileNotFoundError):  # first: a new file must never meet the old log
+            Path(f"{self.path}-wal").rename(f"{aside}-wal")
+        self.path.rename(aside)
+        self.saved = {}
+
+    def list_damaged(self) -> list[Path]:
+        """Return the files that were moved aside."""
+        return sorted(self.path.parent.glob(f"{self.path.name}{_ASIDE}*"))
 
     def _connect(self) -> sqlite3.Connection:
         os.close(os.open(self.path, os.O_CREAT | os.O_CLOEXEC, 0o600))

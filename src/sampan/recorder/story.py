@@ -5,7 +5,6 @@ subject has recovered and was stopped since; then it is the last thing that was 
 """
 
 import re
-import socket
 import time
 import zlib
 from collections.abc import Iterator, Mapping, Sequence
@@ -16,19 +15,22 @@ from msgspec.structs import replace
 from sampan.engine.containers.io.logs import LogReading
 from sampan.engine.containers.record import Container
 from sampan.engine.containers.views.parts import format_status
+from sampan.engine.findings import ProblemFinding
 from sampan.engine.trash.store import Trash
 from sampan.engine.updates.history import ProjectHistories
 from sampan.errors import InvalidArgument, NotFound, Unavailable
 from sampan.lib.go.gotime import now_ns
 from sampan.lib.ids import short
+from sampan.lib.labels import TRASH
 from sampan.lib.structs import Collaborator
 from sampan.lib.units import NANOS
 from sampan.recorder import facts
-from sampan.recorder.delivery import AlertMessage
 from sampan.recorder.facts import ENDINGS, Problem, add_text, clean, find_subject, make_command
-from sampan.recorder.store import RecorderStore
+from sampan.recorder.messages import QueuedMessage, make_message
+from sampan.recorder.store import RecorderStore, decode_row
 from sampan.wire.recorder.records import Advice, RecordedFact, RunLine, SubjectStory
-from sampan.wire.recorder.wording import format_span, tell
+from sampan.wire.recorder.subjects import is_service
+from sampan.wire.recorder.wording import format_span
 
 DAY_S = 86400
 _MOST_FACTS, _SHOWN_LINES = 2000, 10
@@ -51,6 +53,7 @@ class Stories(Collaborator):
     logs: LogReading
     trash: Trash
     histories: ProjectHistories
+    findings: Mapping[str, Sequence[ProblemFinding]]  # by the subjects that they concern
 
     def find_subject(self, text: str) -> str:
         """Return the subject of a name or an id. Raises NotFound and InvalidArgument. Blocks."""
@@ -68,9 +71,11 @@ class Stories(Collaborator):
         """Return the newest facts that meet a condition in SQL, oldest first. Blocks."""
         statement = f"""SELECT id * (typeof(log) = 'blob'), body FROM records WHERE number = 0
             AND {condition} ORDER BY id DESC LIMIT {_MOST_FACTS}"""  # noqa: S608 - ours
-        with self.store.using() as connection:
-            rows = connection.execute(statement, values).fetchall()[::-1]
-            return [replace(msgspec.json.decode(b, type=RecordedFact), Log=n) for n, b in rows]
+        found = []
+        for number, body in reversed(self.store.query(statement, *values)):
+            if fact := decode_row(body, RecordedFact):
+                found.append(replace(fact, Log=number))
+        return found
 
     def read_log(self, subject: str, name: str = "", number: int = 0) -> list[RunLine]:
         """Return the kept lines of that number, or else of the subject's last run that ended.
@@ -95,7 +100,7 @@ class Stories(Collaborator):
         story = await self.logs.workers.run(self._read_story, subject, headline, since_s, end_s)
         members = [one for one in self.logs.registry.list_all() if find_subject(one) == subject]
         states = [format_status(one.state, now_ns()) for one in members if not one.succession]
-        if " " not in subject:  # else it is a job, the backup or the like
+        if is_service(subject):
             story = replace(story, Now=", ".join(states[:4]) or "no container on this machine")
         if (headline := story.Headline) is None:
             return story
@@ -132,7 +137,8 @@ class Stories(Collaborator):
         span = (headline.Since or headline.Time) - DAY_S, headline.Time
         condition = f"subject = ? AND kind IN ({kinds}) AND time BETWEEN ? AND ?"
         for one in self.read_facts(condition, headline.Subject, *span)[-1:]:
-            return f"{format_span(headline.Time - one.Time)} earlier it {one.What}{one.Detail}"
+            detail = facts.drop_quote(one).Detail
+            return f"{format_span(headline.Time - one.Time)} earlier it {one.What}{detail}"
         return ""
 
     def _read_lines(self, headline: RecordedFact) -> list[str]:
@@ -156,11 +162,14 @@ class Stories(Collaborator):
             yield Advice("More of its log", make_command("logs --previous", subject))
         if headline.Kind in {facts.OOM, facts.MEMORY}:
             yield Advice("Its memory", make_command("stats --since 24h", subject))
-        if headline.Command and not headline.Command.startswith("sampan why "):
+        if headline.Command not in {"", make_command("why", subject)}:
             yield Advice("See", headline.Command)
         project, _, service = subject.rpartition("/")
         updates = [one for one in told if one.Kind in {facts.UPDATED, facts.UPDATE_FAILED}]
-        if members and updates and _is_blamed(updates[-1], headline):
+        findings = self.findings.get(subject, ())
+        for finding in findings:
+            yield Advice(clean(f"{finding.subject} {finding.what}"), finding.command)
+        if members and updates and not findings and _is_blamed(updates[-1], headline):
             changes = self.histories.list_changes(members[0].history_key)
             if changes and 0 <= updates[-1].Time - changes[-1].Time < 3600:  # so it is that update
                 words = ("compose -p", project, "rollback") if project else ("updates rollback",)
@@ -170,26 +179,14 @@ class Stories(Collaborator):
         if not members and self.trash.find(last := told[-1].ContainerId):
             yield Advice("Bring it back", make_command("trash restore", short(last)))
 
-    async def make_message(self, fact: RecordedFact) -> AlertMessage:
+    async def make_message(self, fact: RecordedFact) -> QueuedMessage:
         """Return the alert for a problem that begins, or for the fact that ends one."""
-        host, ended = socket.gethostname(), fact.Problem
-        story = SubjectStory(Subject="") if ended else await self.tell(fact.Subject)
-        head = f"{host}: {'resolved: ' * bool(ended)}{fact.Subject}"
-        parts = [
-            f"{head} {tell(fact.What, fact.Time, fact.Detail, story.Context)}.",
-            f"The problem: {add_text(ended).Text}." if ended else "",
-            "\n  ".join(["Its last log lines:", *story.Lines]) if story.Lines else "",
-            fact.Command and f"→ {fact.Command}",
-        ]
-        return AlertMessage(
-            text="\n\n".join(filter(None, parts)),
-            title=f"{head} {fact.What.partition(' (')[0]}",
-            event="resolved" if ended else "problem",
-            kind=(ended or fact).Kind,
-            subject=fact.Subject,
-            time=fact.Time,
-            lines=story.Lines,
-        )
+        if fact.Problem:
+            return make_message(fact)
+        story = await self.tell(fact.Subject)
+        container = self.logs.registry.find(fact.ContainerId or "/")
+        is_private = container and container.own_labels.get(TRASH) == "false"
+        return make_message(fact, story.Context, () if is_private else story.Lines)
 
 
 def choose_headline(told: Sequence[RecordedFact], oldest_s: float) -> RecordedFact | None:
@@ -199,7 +196,7 @@ def choose_headline(told: Sequence[RecordedFact], oldest_s: float) -> RecordedFa
         if fact.Kind in facts.FAULTS:
             fault, done, is_recovered = replace(fact, Since=fact.Time), None, False
         elif fact.Problem and fault and fault.Time <= fact.Problem.Time:
-            fault, is_recovered = fact.Problem, fact.What == facts.RECOVERED
+            fault, is_recovered = fact.Problem, fact.Ending == facts.RECOVERED
         elif fact.Kind not in _MINOR and not _is_sequel(done, fact):
             done = fact
     if fault and done and (fault.Time < oldest_s or (is_recovered and done.Kind in ENDINGS)):

@@ -19,7 +19,8 @@ _RECENT_NS = 600 * 10**9  # in which an ended task's error explains a lack
 
 async def offer_faults(store: Store, events: EventLog) -> None:
     """Let the recorder ask for the swarm's faults, and note failed updates, until cancelled."""
-    events.list_swarm_faults = partial(list_faults, store)
+    judge = partial(list_faults, store)
+    events.swarm_judges.append(judge)
     try:
         with store.watch() as commits:
             async for commit in commits:
@@ -28,14 +29,21 @@ async def offer_faults(store: Store, events: EventLog) -> None:
                     if isinstance(new, Service) and isinstance(old, Service):
                         _note_update(events, new, old)
     finally:
-        events.list_swarm_faults = None
+        events.swarm_judges.remove(judge)
 
 
 def _note_update(events: EventLog, new: Service, old: Service) -> None:
     status = new.update_status
-    if status and status.state != old.update_state and "failure" in status.message:
+    if status and status.state != old.update_state and _has_failed(new):
         facts = {"what": "failed to update", "detail": status.message, "alerts": _read_switch(new)}
         events.note("service", "update_failed", new.spec.Name, None, **facts)
+
+
+def _has_failed(service: Service) -> bool:
+    """Tell whether failures have ended an update. A rollback on request keeps the other spec."""
+    if service.update_state == "rollback_started":
+        return service.previous_spec is None
+    return service.update_state in {"paused", "rollback_paused"}
 
 
 def _read_switch(service: Service) -> str:

@@ -4,6 +4,7 @@ import asyncio
 import logging
 import time
 from collections.abc import Mapping, Sequence
+from itertools import chain
 
 from msgspec import field
 
@@ -23,7 +24,8 @@ _DETAIL_LENGTH = 600
 
 
 class Watches(Collaborator):
-    watches: Sequence[ProblemWatch]
+    own: Sequence[ProblemWatch]
+    others: Sequence[ProblemWatch]  # may grow
     background: Background
     _asking: dict[str, asyncio.Task[None]] = field(default_factory=dict)
     _findings: dict[str, Sequence[ProblemFinding]] = field(
@@ -34,7 +36,7 @@ class Watches(Collaborator):
     async def ask(self) -> None:
         """Ask the watches that aren't still at their last answer, and wait a moment for them."""
         begun = []
-        for watch in self.watches:
+        for watch in (*self.own, *self.others):
             task = self._asking.get(watch.name)
             if task is None or task.done():
                 task = self.background.spawn(self._ask(watch), what=f"watch {watch.name}")
@@ -67,13 +69,13 @@ class Watches(Collaborator):
         self._answered.clear()
         return news
 
-    def list_held(self) -> set[str]:
-        """Return the subjects whose own problems can't end, because a finding concerns them."""
-        held: set[str] = set()
-        for findings in self._findings.values():
-            for finding in findings:
-                held.update(map(find_subject, finding.containers))
-        return held
+    def group_by_service(self) -> dict[str, list[ProblemFinding]]:
+        """Return the findings that concern each service; its own problem can't end meanwhile."""
+        groups: dict[str, list[ProblemFinding]] = {}
+        for finding in chain.from_iterable(self._findings.values()):
+            for subject in set(map(find_subject, finding.containers)):
+                groups.setdefault(subject, []).append(finding)
+        return groups
 
 
 def _make_fault(finding: ProblemFinding) -> RecordedFact:

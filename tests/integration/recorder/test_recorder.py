@@ -14,6 +14,7 @@ from integration.killing import Progress, kill, wait_until
 from integration.recorder.inbox import Inbox
 from integration.small_disk import SmallDisk
 from programs import program
+from sampan.linux import libc
 
 pytestmark = pytest.mark.timeout(300)
 
@@ -129,6 +130,41 @@ def test_logs_of_ended_runs_are_kept_until_the_trash_is_emptied(engine):
     assert engine.sampan("why", "kept").stdout.startswith("kept was removed at ")
 
 
+def test_a_visitors_text_stays_text_and_goes_with_the_trash(night, engine):
+    night.inbox.status = 503
+    secrets = {}
+    for name, *flags in (["visited"], ["discreet", "-l=org.sampan.trash=false"]):
+        secrets[name] = os.urandom(8).hex()
+        script = 'echo "$SECRET @everyone"'
+        probed = (*nights.PROBED, "--health-cmd", f"{script}; false")
+        secret = f"-eSECRET={secrets[name]}"
+        night.run(name, f"{script}; {nights.IDLE}", secret, *probed, *flags)
+    eventually(lambda: "(2 alerts wait)" in engine.sampan("status", check=False).stdout)
+    assert secrets["visited"] in night.why("visited")
+    assert secrets["discreet"].encode() not in read_files(engine)
+
+    engine.docker("rm", "-f", "visited", "discreet")
+    engine.sampan("trash", "empty", "-f")
+    assert secrets["visited"].encode() not in read_files(engine) + engine.log.read_bytes()
+    night.inbox.status = 200
+    for name, secret in secrets.items():
+        night.inbox.await_one(name, "resolved")
+        assert secret not in str(night.inbox.list_about(name)) + engine.sampan("why", name).stdout
+
+
+def test_status_answers_while_a_mounted_folder_does_not(engine, tmp_path):
+    (tmp_path / "below").mkdir()
+    engine.docker("create", "-v", f"{tmp_path}/below:/data", BUSYBOX, "true")
+    device = os.open("/dev/fuse", os.O_RDWR)
+    libc.mount("silent", tmp_path, "fuse", 0, f"fd={device},rootmode=40000,user_id=0,group_id=0")
+    try:
+        status = engine.sampan("status", check=False, timeout=40).stdout
+    finally:
+        os.close(device)
+        libc.umount2(tmp_path, libc.MNT_DETACH)
+    assert "a mounted folder doesn't answer" in status
+
+
 def test_messages_wait_for_the_receiver_across_a_killed_daemon(night, engine):
     night.inbox.status = 503
     night.run("waits", "exit 9")
@@ -214,7 +250,7 @@ def test_apprise_and_a_heartbeat(night, engine):
         night.run("mailed", "echo '-b héllo $(id)'; exit 1")
         [message] = eventually(lambda: [one for one in other.messages if "mailed" in one["title"]])
         assert (message["path"], message["type"]) == ("/s3cret", "failure")
-        assert "  -b héllo $(id)" in message["message"]
+        assert "\n-b héllo $(id)\n" in message["message"]
         other.status = 500
         tried = engine.sampan("alerts", "test", routed, check=False)
         assert (tried.returncode, "Apprise failed: " in tried.stdout) == (1, True)
@@ -225,7 +261,7 @@ def test_apprise_and_a_heartbeat(night, engine):
     assert ("Apprise doesn't take" in refused, "t0ken" in refused) == (True, False)
 
 
-def test_a_damaged_file_is_replaced(night, engine):
+def test_a_damaged_file_is_moved_aside_and_is_a_problem_until_it_is_removed(night, engine):
     engine.stop()
     with (engine.home / "data/recorder.db").open("r+b") as file:
         file.seek(4096)
@@ -234,4 +270,8 @@ def test_a_damaged_file_is_replaced(night, engine):
     night.run("afterwards", "exit 1")
     night.inbox.await_one("afterwards")
     assert "with status 1" in night.why("afterwards")
-    assert "recorder.damaged" in engine.log.read_text()
+    [aside] = (engine.home / "data").glob("recorder.db.damaged-*[0-9]")
+    assert f"rm {aside}" in read_problems(engine)["the recorder's file"]["Command"]
+    for file in aside.parent.glob(f"{aside.name}*"):
+        file.unlink()
+    assert "the recorder's file" not in read_problems(engine)

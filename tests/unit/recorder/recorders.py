@@ -1,5 +1,6 @@
 """Recorders on one data root, as each new daemon makes one."""
 
+import asyncio
 from contextlib import asynccontextmanager
 
 from sampan.engine.containers.io.logs import LogReading
@@ -18,7 +19,10 @@ class EmptyTrash:
 
 
 @asynccontextmanager
-async def open_recorder(shared, **setting):
+async def open_recorder(shared, webhook="", **setting):
+    async def read_backup_webhook():
+        return webhook
+
     shared["paths"].data_root.mkdir(exist_ok=True)
     background = Background()
     recorder = Recorder(
@@ -28,10 +32,12 @@ async def open_recorder(shared, **setting):
         logs=LogReading(**shared, journal=None),
         trash=EmptyTrash(),
         histories=None,
+        read_backup_webhook=read_backup_webhook,
     )
     try:
         yield recorder
     finally:
+        await asyncio.sleep(0)  # the senders begin
         await background.aclose()
         await recorder.aclose()
 

@@ -8,17 +8,21 @@ from sampan.errors import AlreadyExists, InvalidArgument, Unavailable, Unsupport
 from sampan.lib.concurrency.workers import Workers
 from sampan.recorder import alerts as module
 from sampan.recorder.alerts import Alerts
-from sampan.recorder.delivery import AlertMessage, AlertReceiver
+from sampan.recorder.delivery import AlertReceiver
+from sampan.recorder.messages import QueuedMessage
 
 
 @pytest.fixture
 def alerts(tmp_path):
-    return Alerts(tmp_path / "alerts.json", Workers(), Background(), lambda: None)
+    async def read_no_webhook():
+        return ""
+
+    return Alerts(tmp_path / "alerts.json", Workers(), Background(), lambda: None, read_no_webhook)
 
 
 def put(alerts, *texts):
     for text in texts:
-        alerts.put(AlertMessage(text=text, title="", event="problem", id=text))
+        alerts.put(QueuedMessage(text=text, title=text, event="problem", id=text))
     alerts.deliver()
 
 

@@ -7,6 +7,7 @@ from contextlib import closing
 
 import pytest
 
+from sampan.engine.events import EventLog
 from sampan.errors import Unavailable
 from sampan.recorder import trimming
 from sampan.recorder.facts import Problem
@@ -83,15 +84,59 @@ def test_deleted_log_lines_leave_no_trace(store):
     assert not any(secret[at : at + 32] in files for at in range(0, 30_000, 1000))
 
 
-def test_the_open_problems_outlive_a_damaged_file(store):
+STATE = {"web": Problem(RecordedFact(Subject="web", Kind="oom", Time=1, What="did"), 1, 1)}
+
+
+def test_a_damaged_file_is_moved_aside_and_the_open_problems_outlive_it(store):
     journal = RecorderJournal(store, SETTINGS)
-    state = {"web": Problem(RecordedFact(Subject="web", Kind="oom", Time=1, What="did"), 1, 1)}
-    journal.write(state)
+    journal.write(STATE)
+    store.close()
+    damaged = b"no database" + store.path.read_bytes()[11:]
+    store.path.write_bytes(damaged)
+    with pytest.raises(Unavailable):
+        store.query("SELECT * FROM records")
+    assert [file.read_bytes() for file in store.path.parent.iterdir()] == [damaged]
+    assert journal.is_behind(STATE)
+    journal.write(STATE)
+    assert journal.load_state() == (STATE, {})
+
+
+def test_no_other_error_deletes_anything(store):
+    journal = RecorderJournal(store, SETTINGS)
+    journal.write(STATE)
+    store.query("INSERT INTO state VALUES ('db', ?)", b'{"renamed": 1}')
+    with pytest.raises(Unavailable):
+        store.query("SELECT slip FROM records")
     with pytest.raises(Unavailable), store.using():
         zlib.decompress(b"damaged")
-    assert journal.is_behind(state)
-    journal.write(state)
-    assert journal.load_state() == (state, {})
+    assert journal.load_state() == (STATE, {})
+    journal.write({})
+    assert store.query("SELECT key FROM state") == [("db",)]
+
+
+@pytest.mark.parametrize(
+    "labels", [{"a.b": "x" * 200_000}, {f"a.{n}": "x" * 500 for n in range(400)}]
+)
+def test_a_burst_of_events_never_swells_the_file(store, labels, monkeypatch):
+    journal = RecorderJournal(store, SETTINGS)
+    events = EventLog()
+    sizes = []
+    make_room = trimming.make_room
+
+    def measure_and_make_room(*arguments):
+        sizes.append(sum(file.stat().st_size for file in store.path.parent.iterdir()))
+        make_room(*arguments)
+
+    monkeypatch.setattr(trimming, "make_room", measure_and_make_room)
+    for _ in range(3):
+        for _ in range(500):
+            events.publish("container", "archive-path", "1", {**labels, "name": "web"})
+        journal.narrate(events.notes)
+        events.notes.clear()
+        journal.write({})
+        assert max(sizes) <= 10 << 20
+    _, recorded = journal.read_events(0, (0, 2**62), 10**8)
+    assert {event.attributes["name"] for event in recorded} == {"web"}
 
 
 def test_a_newer_file_is_left_alone(store):

@@ -85,7 +85,7 @@ def test_another_parts_problem_is_recorded_once_and_ends_only_when_it_says_so():
 )
 def test_the_headline_is_the_last_fault_unless_that_is_history(kinds, oldest_s, chosen):
     told = [
-        fact("over", at_s, kind, Problem=fact("oom", at_s - 2))
+        fact("over", at_s, kind, Ending=kind, Problem=fact("oom", at_s - 2))
         if kind == "recovered"
         else fact(kind, at_s)
         for at_s, kind in enumerate(kinds.split())

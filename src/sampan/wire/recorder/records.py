@@ -21,11 +21,13 @@ class RecordedFact(Wire, frozen=True, kw_only=True):
     Time: float
     What: str
     Detail: str = ""
+    Quote: str = ""  # the part of `Detail` that a container has written
     Container: str = ""
     ContainerId: str = ""
     Command: str = ""  # that helps
     Since: float = 0.0
     Problem: "RecordedFact | None" = None  # that a fact of the kind `over` ends
+    Ending: str = ""  # how: recovered, stopped, finished, removed, succeeded or dismissed
     Log: int = 0
     Text: str = ""
 
@@ -110,7 +112,8 @@ class ReceiverView(Wire, frozen=True):
     """A receiver of alerts. `Address` has no secrets; `Error` is that of the last attempt."""
 
     Id: str
-    Kind: str  # webhook, apprise or heartbeat
+    Kind: str  # webhook, apprise, heartbeat, backup (the backups' webhook), or a known service
     Address: str
     Waiting: int
     Error: str
+    Refusal: str = ""  # why the last message was refused that never arrived

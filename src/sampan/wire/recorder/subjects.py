@@ -23,3 +23,8 @@ class SubjectView(Wire, frozen=True):
     First: float
     Last: float
     Containers: list[SubjectContainer]
+
+
+def is_service(subject: str) -> bool:
+    """Tell a service's or container's subject from others, which have a space: `job nightly`."""
+    return "/" in subject.partition(" ")[0] or " " not in subject

@@ -3,6 +3,7 @@
 import time
 
 LOOP_KINDS = ("exited", "oom", "start-failed", "restarted", "unhealthy", "stopped")  # in a loop
+MAIL_FORM = "'mailtos://USER:PASSWORD@example.com?smtp=smtp.example.com&to=me@example.com'"
 _DAY_S = 86400
 
 

@@ -7,13 +7,21 @@ from sampan.cli.commands.recorder.status import ask_recorder
 from sampan.cli.context import Context
 from sampan.cli.output import Columns, Listing
 from sampan.lib.text.flags import Flag, Flags
+from sampan.wire.recorder.wording import MAIL_FORM
 
+_FORMS = f"""A URL of an unknown service gets our JSON. Servers of your own are written so:
+  Mattermost   https://HOST/hooks/TOKEN
+  Gotify       gotifys://HOST/TOKEN
+  ntfy         ntfys://HOST/TOPIC
+  Uptime Kuma  --heartbeat https://HOST/api/push/TOKEN
+  mail         {MAIL_FORM}
+"""
 _COLUMNS: Columns = {
     "ID": ("ID", lambda one: one["Id"]),
     "Kind": ("KIND", lambda one: one["Kind"]),
     "Address": ("ADDRESS", lambda one: one["Address"]),
     "Waiting": ("WAITING", lambda one: str(one["Waiting"])),
-    "Error": ("LAST ERROR", lambda one: one["Error"]),
+    "Error": ("LAST ERROR", lambda one: one["Error"] or one.get("Refusal", "")),
 }
 
 
@@ -22,6 +30,8 @@ def run_add(context: Context, flags: Flags, urls: list[str]) -> None:
     body = {"URL": url, "Heartbeat": flags.on("heartbeat")}
     added = ask_recorder(context, "POST", "alerts", [], body)
     context.say(added["Id"])
+    if added["Kind"] == "webhook":
+        context.err(_FORMS)
     context.err(f"Try it: sampan alerts test {added['Id']}\n")
 
 
@@ -44,15 +54,18 @@ def run_test(context: Context, _flags: Flags, names: list[str]) -> int:
     for one in tried:
         result = f"failed: {one['Error']}" if one["Error"] else "delivered"
         context.say(f"{one['Id']}  {one['Address']}  {result}")
+    if any(receiver["Error"] and receiver["Kind"] == "webhook" for receiver in tried):
+        context.err(_FORMS)
     return int(any(one["Error"] for one in tried))
 
 
 ADD = Command(
     run_add,
     "[OPTIONS] URL",
-    flags=(Flag("--heartbeat", "Call the URL every three minutes instead, as a sign of life"),),
+    flags=(Flag("--heartbeat", "Call the URL every 45 seconds instead, as a sign of life"),),
     description="Send alerts to a URL, which `-` reads from standard input.\n"
-    "http and https get a POST of JSON; all others (mailto, ntfy, slack, ...) need Apprise.",
+    "Paste the URL that Discord, Slack, Teams, Google Chat or ntfy.sh hands out.\n"
+    "Other http and https URLs get a POST of JSON; all others (mailto, tgram, ...) need Apprise.",
 )
 LS = Command(
     run_ls,

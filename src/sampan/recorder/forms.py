@@ -1,0 +1,115 @@
+"""The forms in which services take a message, and which URL needs which form. Pure.
+
+A receiver's form is chosen when it is added, and stored with it.
+"""
+
+import base64
+import html
+import re
+from collections.abc import Callable, Mapping
+from urllib.parse import parse_qs, urlsplit
+
+import msgspec
+from msgspec import Struct, field
+
+from sampan.recorder.messages import PROBLEM, RESOLVED, AlertMessage, QueuedMessage
+
+JSON, BACKUP = "json", "backup"
+DISCORD, SLACK, TEAMS, GOOGLE_CHAT, NTFY = "discord", "slack", "teams", "google-chat", "ntfy"
+REFUSING_JSON = frozenset({DISCORD, GOOGLE_CHAT})
+
+# The host and the path of the URLs that the services hand out. Discord's `/slack` takes our JSON.
+_URLS = {
+    DISCORD: r"(\w+\.)?discord(app)?\.com/api(/v\d+)?/webhooks/\d+/[^/]+/?",
+    SLACK: r"hooks\.slack(-gov)?\.com/services/.+",
+    TEAMS: r"[^/]+\.(logic\.azure\.com|powerplatform\.com)/(.+/)?workflows/.+"
+    r"|[^/]+\.webhook\.office\.com/.+",
+    GOOGLE_CHAT: r"chat\.googleapis\.com/v1/spaces/[^/]+/messages",
+    NTFY: r"ntfy\.sh/[\w-]+/?",
+}
+_NTFY_TEMPLATES = {"template", "tpl", "x-template"}  # with these, ntfy reads our JSON
+_NTFY_TAGS = {PROBLEM: "warning", RESOLVED: "white_check_mark"}
+_DISCORD_WITHOUT_PREVIEWS = 1 << 2
+
+
+class AlertRequest(Struct, frozen=True):
+    body: bytes
+    headers: Mapping[str, str] = field(default_factory=lambda: {"Content-Type": "application/json"})
+
+
+def recognize(url: str) -> str:
+    """Return the form for a URL; JSON unless a known service has handed it out."""
+    try:
+        parts = urlsplit(url)
+    except ValueError:
+        return JSON
+    for form, pattern in _URLS.items():
+        if parts.scheme in {"http", "https"} and re.fullmatch(
+            pattern, f"{parts.hostname}{parts.path}"
+        ):
+            has_template = form == NTFY and _NTFY_TEMPLATES & parse_qs(parts.query).keys()
+            return JSON if has_template else form
+    return JSON
+
+
+def render(form: str, message: QueuedMessage) -> AlertRequest:
+    """Return the request for a message; a form of a newer release gets the JSON."""
+    return _RENDERERS.get(form, _render_json)(message)
+
+
+def _encode(body: Mapping[str, object]) -> AlertRequest:
+    return AlertRequest(msgspec.json.encode(body))
+
+
+def _render_json(message: QueuedMessage) -> AlertRequest:
+    return _encode({name: getattr(message, name) for name in AlertMessage.__struct_fields__})
+
+
+def _render_backup(message: QueuedMessage) -> AlertRequest:
+    return _encode({name: getattr(message, name) for name in ("event", "host", "backup", "text")})
+
+
+def _render_discord(message: QueuedMessage) -> AlertRequest:
+    quiet = {"allowed_mentions": {"parse": []}, "flags": _DISCORD_WITHOUT_PREVIEWS}
+    return _encode({"content": message.fit(2000), **quiet})
+
+
+def _render_slack(message: QueuedMessage) -> AlertRequest:
+    text = html.escape(message.fit(4000), quote=False)
+    return _encode({"text": text, "unfurl_links": False, "unfurl_media": False})
+
+
+def _render_teams(message: QueuedMessage) -> AlertRequest:
+    """Return an Adaptive Card, whose text runs know no markup. Teams takes 28 kB in all."""
+    lines = [line for line in message.fit(12_000).splitlines() if line.strip("`")]
+    blocks = [
+        {"type": "RichTextBlock", "inlines": [{"type": "TextRun", "text": line}]} for line in lines
+    ]
+    card = {"type": "AdaptiveCard", "version": "1.2", "body": blocks}
+    attachment = {"contentType": "application/vnd.microsoft.card.adaptive", "content": card}
+    return _encode({"type": "message", "attachments": [attachment]})
+
+
+def _render_google_chat(message: QueuedMessage) -> AlertRequest:
+    return _encode({"text": message.fit(4096)})
+
+
+def _render_ntfy(message: QueuedMessage) -> AlertRequest:
+    """Return plain text. ntfy makes an attachment of 4,096 bytes or more."""
+    title = base64.b64encode(message.title[:200].encode()).decode()
+    headers = {
+        "Content-Type": "text/plain; charset=utf-8",
+        "Title": f"=?UTF-8?B?{title}?=",
+        "Tags": _NTFY_TAGS.get(message.event, "bell"),
+    }
+    return AlertRequest(message.fit(4095).encode(), headers)
+
+
+_RENDERERS: Mapping[str, Callable[[QueuedMessage], AlertRequest]] = {
+    BACKUP: _render_backup,
+    DISCORD: _render_discord,
+    SLACK: _render_slack,
+    TEAMS: _render_teams,
+    GOOGLE_CHAT: _render_google_chat,
+    NTFY: _render_ntfy,
+}

@@ -1,0 +1,132 @@
+"""The text of an alert, in which foreign words stay words. Pure.
+
+Visitors write into logs, and chats turn `@everyone`, `<!channel>` and addresses into pings and
+links, some even inside a code block. So the signs that begin those are followed by a space without
+width, which no chat reads as part of them.
+"""
+
+import re
+import socket
+from collections.abc import Sequence
+
+from msgspec import Struct, field
+from msgspec.structs import replace
+
+from sampan.lib.go.gotime import now_ns
+from sampan.recorder.facts import add_text, clean, drop_quote
+from sampan.wire.recorder.records import RecordedFact
+from sampan.wire.recorder.wording import tell
+
+PROBLEM, RESOLVED, TEST = "problem", "resolved", "test"
+_BREAK = "\N{ZERO WIDTH SPACE}"
+_MARKUP = re.compile(r"[@<]|\](?=[(\[:])|:(?=//)|&(?=#?\w+;)|\bwww(?=\.)", re.IGNORECASE)
+_HOST_DOT = re.compile(r"(?<=\w)\.(?=[^\W\d]{2})|(?<=\d)\.(?=\d+\.\d+\.\d)")
+_FENCE = "```"
+_LONGEST_LINE = 2000
+
+
+class AlertMessage(Struct, frozen=True, kw_only=True):
+    """The JSON that a webhook gets. `event` is problem, resolved or test."""
+
+    text: str
+    title: str
+    event: str
+    kind: str = ""
+    subject: str = ""
+    time: float = 0.0
+    lines: Sequence[str] = ()
+    host: str = field(default_factory=socket.gethostname)
+    id: str = field(default_factory=lambda: str(now_ns()))
+
+
+class QueuedMessage(AlertMessage, frozen=True, kw_only=True):
+    """A message with the parts from which shorter texts are made. Older releases stored none."""
+
+    opening: str = ""  # the text before the log lines
+    plain_opening: str = ""  # the same without a health check's output
+    command: str = ""
+    container: str | None = None  # whose lines and output the message has
+    backup: str = ""  # the id, in a message for the backups' webhook
+
+    def drop_foreign_text(self) -> "QueuedMessage":
+        """Return the message without log lines and without a health check's output."""
+        opening = self.plain_opening or self.title
+        return replace(self, text=_join(opening, (), self.command), opening=opening, lines=())
+
+    def fit(self, limit_bytes: int) -> str:
+        """Return the text within a limit: the oldest log lines give way, then the sentence."""
+        text = self.text
+        if self.opening:
+            for first in range(1, len(self.lines) + 1):
+                if len(text.encode()) > limit_bytes:
+                    text = _join(self.opening, self.lines[first:], self.command)
+        if len(text.encode()) <= limit_bytes:
+            return text
+        return text.encode()[: limit_bytes - len("…".encode())].decode(errors="ignore") + "…"
+
+
+def make_message(
+    fact: RecordedFact, context: str = "", lines: Sequence[str] = (), *, is_reminder: bool = False
+) -> QueuedMessage:
+    """Return the alert for a problem, or for the fact that ends one."""
+    ended = fact.Problem
+    prefix = "resolved: " if ended else "still open: " if is_reminder else ""
+    head = f"{socket.gethostname()}: {prefix}{fact.Subject}"
+    opening = _make_opening(head, fact, context)
+    return QueuedMessage(
+        text=_join(opening, lines, fact.Command),
+        title=disarm(f"{head} {fact.What.partition(' (')[0]}"),
+        event=RESOLVED if ended else PROBLEM,
+        kind=(ended or fact).Kind,
+        subject=fact.Subject,
+        time=fact.Time,
+        lines=lines,
+        opening=opening,
+        plain_opening=_make_opening(head, drop_quote(fact), context),
+        command=fact.Command,
+        container=(ended or fact).ContainerId,
+    )
+
+
+def make_notice(sentence: str, event: str, backup: str = "") -> QueuedMessage:
+    """Return a message of one sentence, which belongs to no problem."""
+    text = disarm(f"{socket.gethostname()}: {sentence}")
+    return QueuedMessage(
+        text=text, title=text, event=event, time=now_ns() / 1e9, container="", backup=backup
+    )
+
+
+def disarm(text: str) -> str:
+    """Return a line in which nothing mentions people, opens a block or is written as a link."""
+    text = clean(text, _LONGEST_LINE).replace(_FENCE, "'''")
+    return _MARKUP.sub(lambda sign: sign[0] + _BREAK, text)
+
+
+def _disarm_foreign(text: str) -> str:
+    """Disarm a container's output; chats would also link the bare host names in it."""
+    return _HOST_DOT.sub(f".{_BREAK}", disarm(text.replace("`", "'")))
+
+
+def _make_opening(head: str, fact: RecordedFact, context: str) -> str:
+    sentence = f"{head} {tell(fact.What, fact.Time, fact.Detail)}"
+    opening = _disarm_sentence(sentence, fact.Quote)
+    opening += f"; {disarm(context)}." if context else "."
+    if ended := fact.Problem:
+        opening += f"\n\nThe problem: {_disarm_sentence(add_text(ended).Text, ended.Quote)}."
+    return opening
+
+
+def _disarm_sentence(sentence: str, quote: str) -> str:
+    if not quote:
+        return disarm(sentence)
+    return disarm(sentence).replace(disarm(quote), _disarm_foreign(quote))
+
+
+def _join(opening: str, lines: Sequence[str], command: str) -> str:
+    parts = [opening]
+    if lines:
+        block = "\n".join(map(_disarm_foreign, lines))
+        parts.append(f"Its last log lines:\n{_FENCE}\n{block}\n{_FENCE}")
+    if command:
+        parts.append(f"→ {command}")
+    return "\n\n".join(parts)
