@@ -26,6 +26,7 @@ from sampan.engine.causes import serving
 from sampan.engine.sockets.listening import SocketAccess
 from sampan.errors import SampanError, Unavailable
 from sampan.lib import features
+from sampan.lib.concurrency.points import StoppingPoint, pass_point
 from sampan.lib.spans import span
 from sampan.registry.agent import asking_for
 from sampan.server.call import BODY_LIMIT_BYTES, EngineCall
@@ -236,6 +237,8 @@ class ApiServer:
         is_filling = route.method in {"POST", "PUT"} and path.rpartition("/")[2] in _FILLING
         if is_filling and self._ensure_room and not path.startswith(("/trash/", "/exec/")):
             await self._ensure_room()
+        if request.method not in {"GET", "HEAD"}:
+            await pass_point(StoppingPoint.REQUEST)
         call = EngineCall(request, version, params, self._headers)
         if self._observe is None:
             return await route.handler(call)
