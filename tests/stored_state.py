@@ -42,6 +42,7 @@ NOT_SAVED = {
     **dict.fromkeys(("document trash", "document pruned-image"), "was removed on purpose"),
     "document paused-for-copy": "an earlier version's pauses, which end with their machine",
     "document project-history": "its images and snapshots aren't saved either",
+    "document update-unfinished": "its way back is the project's history, which isn't saved",
     "document update-tags": "follows from the restored containers",
 }
 SAVED = {*DEFINED, *(f"file {name.partition('/')[0]}" for name in ENGINE_FILES)}

@@ -1,19 +1,22 @@
 """The wiring of automatic updates and reconnections: each is loaded when it is first needed."""
 
 import logging
-from functools import cached_property
+from functools import cached_property, partial
 from typing import TYPE_CHECKING
 
 from aiohttp import web
 
+from sampan.daemon.configuration.config import DaemonConfig
 from sampan.daemon.containers import ContainerWiring
 from sampan.daemon.core import Core
 from sampan.daemon.images import ImageWiring
 from sampan.daemon.listeners import open_tcp
+from sampan.engine.auto_updates.rollback import LoneRollback
 from sampan.engine.containers.create.validate import parse_container_mode
 from sampan.engine.containers.record import Container
 from sampan.engine.definitions.model import UpdateDocuments
 from sampan.engine.events import EngineEvent
+from sampan.engine.findings import ProblemFinding, ProblemWatch
 from sampan.engine.updates.data_rollback import DataRollback
 from sampan.errors import InvalidArgument, SampanError
 from sampan.lib.log import fields
@@ -23,8 +26,10 @@ from sampan.server.call import EngineCall
 from sampan.server.routes import EngineRoute
 
 if TYPE_CHECKING:
+    from sampan.engine.auto_updates.checker import ReleaseChecker
     from sampan.engine.auto_updates.hook import UpdateHook
-    from sampan.engine.auto_updates.updater import ImageUpdater
+    from sampan.engine.auto_updates.installer import Installer
+    from sampan.engine.auto_updates.updater import ImageUpdater, UpdateSettings
     from sampan.engine.containers.run.reconnect import Reconnector
 
 log = logging.getLogger(__name__)
@@ -34,15 +39,14 @@ _CHANGES = frozenset({"create", "start", "rename", "unpause", "destroy"})
 
 
 class UpdateWiring:
-    """`config` is replaced at each reload."""
-
     def __init__(
         self, core: Core, containers: ContainerWiring, images: ImageWiring, registries: Registries
     ) -> None:
-        self.config = core.config
-        self.data_rollback: DataRollback | None = None  # set once volumes can be copied
-        self._core, self._containers = core, containers
-        self._images, self._registries = images, registries
+        self._config = core.config
+        self._core = core
+        self._containers = containers
+        self._images = images
+        self._registries = registries
         self._hooks = core.storage.documents("update-hook")
         self._reconnector: Reconnector | None = None
         self._updater: ImageUpdater | None = None
@@ -51,21 +55,33 @@ class UpdateWiring:
         """Watch the containers from now on, and listen for the webhook if there is one."""
         for container in self._core.containers.list_all():
             self._load_parts(container)
-        self._core.events.observers.append(self._observe)
+        events = self._core.events
+        events.observers.append(self._observe)
+        events.watches += [
+            ProblemWatch("releases", self._list_half_installed, "was no longer half installed"),
+            ProblemWatch("automatic updates", self._list_failing, "no longer failed"),
+        ]
         await self._serve_hook()
+
+    def reconfigure(self, config: DaemonConfig) -> None:
+        self._config = config
+
+    async def _list_half_installed(self) -> list[ProblemFinding]:
+        return await self._updater.list_half_installed() if self._updater else []
+
+    async def _list_failing(self) -> list[ProblemFinding]:
+        return await self._updater.list_failing() if self._updater else []
 
     async def pull(self, name: Reference) -> None:
         """Pull an image with the engine's own logins."""
         await self._ensure_updater().checker.pull_named(name)
 
     async def export(self) -> UpdateDocuments:
-        found = {
-            kind: await self._core.workers.run(self._core.storage.documents(kind).all)
-            for kind in _SAVED
-        }
-        return {
-            kind: {key: body.decode() for key, body in rows} for kind, rows in found.items() if rows
-        }
+        exported: dict[str, dict[str, str]] = {}
+        for kind in _SAVED:
+            if rows := await self._core.workers.run(self._core.storage.documents(kind).all):
+                exported[kind] = {key: body.decode() for key, body in rows}
+        return exported
 
     async def restore(self, documents: UpdateDocuments) -> None:
         """Take over another engine's documents, where this one has none."""
@@ -88,8 +104,11 @@ class UpdateWiring:
     def _observe(self, event: EngineEvent) -> None:
         if event.type != "container" or event.action not in _CHANGES:
             return
-        if event.action == "create" and (container := self._core.containers.find(event.actor_id)):
+        container = self._core.containers.find(event.actor_id)
+        if container and event.action == "create":
             self._load_parts(container)
+        if container and event.action == "rename" and self._updater:
+            self._updater.note_renamed(container, event.attributes["oldName"].removeprefix("/"))
         if self._reconnector is not None:
             self._reconnector.wake()
 
@@ -105,36 +124,59 @@ class UpdateWiring:
 
     def _ensure_updater(self) -> "ImageUpdater":
         if self._updater is None:
-            from sampan.engine.auto_updates.checker import ReleaseChecker
-            from sampan.engine.auto_updates.installer import Installer
-            from sampan.engine.auto_updates.releases import Releases
-            from sampan.engine.auto_updates.rules import parse_interval_ns
-            from sampan.engine.auto_updates.updater import ImageUpdater, UpdateSettings
+            from sampan.engine.auto_updates.updater import ImageUpdater
 
-            core, replacer = self._core, self._containers.replacer
-            checker = ReleaseChecker(
-                find_logins=lambda: self.config.config_file.with_name("config.json"),
-                projects=replacer.histories,
-                workers=core.workers,
-                releases=Releases(self._registries),
-                images=core.storage.images,
-                puller=self._images.puller,
-                tagger=self._images.tagger,
-                documents=core.storage.documents("update-history"),
-            )
             self._updater = ImageUpdater(
-                **core.shared,
-                settings=lambda: UpdateSettings(
-                    interval_ns=parse_interval_ns(self.config.update_interval),
-                    window=self.config.update_window,
-                ),
-                checker=checker,
-                installer=Installer(
-                    **core.shared, replacer=replacer, definitions=self._containers.definitions
-                ),
+                **self._core.shared,
+                settings=self._read_settings,
+                checker=self._make_checker(),
+                installer=self._make_installer(),
             )
-            core.background.spawn(self._updater.run(), what="automatic updates")
+            self._core.background.spawn(self._updater.run(), what="automatic updates")
         return self._updater
+
+    def _read_settings(self) -> "UpdateSettings":
+        from sampan.engine.auto_updates.rules import parse_interval_ns
+        from sampan.engine.auto_updates.updater import UpdateSettings
+
+        interval_ns = parse_interval_ns(self._config.update_interval)
+        return UpdateSettings(interval_ns=interval_ns, window=self._config.update_window)
+
+    def _make_checker(self) -> "ReleaseChecker":
+        from sampan.engine.auto_updates.checker import ReleaseChecker
+        from sampan.engine.auto_updates.releases import Releases
+
+        return ReleaseChecker(
+            find_logins=lambda: self._config.config_file.with_name("config.json"),
+            projects=self._containers.replacer.histories,
+            workers=self._core.workers,
+            releases=Releases(self._registries),
+            images=self._core.storage.images,
+            puller=self._images.puller,
+            tagger=self._images.tagger,
+            documents=self._core.storage.documents("update-history"),
+        )
+
+    def _make_installer(self) -> "Installer":
+        from sampan.engine.auto_updates.installer import Installer
+        from sampan.engine.auto_updates.turns import UpdateTurns
+        from sampan.engine.auto_updates.unfinished import UnfinishedReleases
+
+        replacer = self._containers.replacer
+        definitions = self._containers.definitions
+        unfinished = UnfinishedReleases(
+            documents=self._core.storage.documents("update-unfinished"),
+            workers=self._core.workers,
+            list_lasting=definitions.list_lasting,
+            list_changes=partial(replacer.histories.list_changes, failed=True),
+        )
+        return Installer(
+            **self._core.shared,
+            replacer=replacer,
+            definitions=definitions,
+            turns=UpdateTurns(self._core.containers),
+            unfinished=unfinished,
+        )
 
     @cached_property
     def _hook(self) -> "UpdateHook":
@@ -149,10 +191,11 @@ class UpdateWiring:
         self._core.background.spawn(hook.close_when_cancelled(), what="webhook of updates")
         return hook
 
-    def make_routes(self) -> list[EngineRoute]:
+    def make_routes(self, data: DataRollback) -> list[EngineRoute]:
+        rollback = LoneRollback(**self._core.shared, replacer=self._containers.replacer, data=data)
         return [
             EngineRoute("GET", "/sampan/updates", self._list_updates),
-            EngineRoute("POST", "/sampan/updates/rollback", self._roll_back),
+            EngineRoute("POST", "/sampan/updates/rollback", partial(_roll_back, rollback)),
             EngineRoute("POST", "/sampan/updates/hook", self._enable_hook),
             EngineRoute("DELETE", "/sampan/updates/hook", self._disable_hook),
         ]
@@ -161,13 +204,9 @@ class UpdateWiring:
         asks = call.text("ask") != "0"
         return call.reply(await self._updater.list_statuses(asks=asks) if self._updater else [])
 
-    async def _roll_back(self, call: EngineCall) -> web.Response:
-        data = self.data_rollback if call.flag("with-data") else None
-        heir = await self._ensure_updater().installer.roll_back(call.text("container"), data)
-        return call.reply({"Id": heir.id, "Image": heir.image_name})
-
     async def _enable_hook(self, call: EngineCall) -> web.Response:
-        host, _, port = (address := call.text("listen")).rpartition(":")
+        address = call.text("listen")
+        host, _, port = address.rpartition(":")
         if address and not (host and port.isdecimal()):
             raise InvalidArgument(f"invalid address {address!r}: it is HOST:PORT")
         settings = await self._hook.enable(address)
@@ -176,3 +215,8 @@ class UpdateWiring:
     async def _disable_hook(self, call: EngineCall) -> web.Response:
         await self._hook.disable()
         return call.empty()
+
+
+async def _roll_back(rollback: LoneRollback, call: EngineCall) -> web.Response:
+    running = await rollback.roll_back(call.text("container"), with_data=call.flag("with-data"))
+    return call.reply({"Id": running.id, "Image": running.image_name})

@@ -72,7 +72,7 @@ class LateEngineParts(Struct, frozen=True):
     def reconfigure(self, config: DaemonConfig) -> None:
         """Apply a reloaded configuration's registry settings."""
         self.registries.reconfigure(make_registry_settings(config, dict(os.environ)))
-        self.updates.config = config
+        self.updates.reconfigure(config)
         self.domains.reconfigure(config)
 
 
@@ -126,7 +126,6 @@ async def make_late_parts(
         ),
         *refresh_before(swarm.refresh, network_routes),
         *refresh_before(swarm.take_and_refresh, swarm_routes),
-        *updates.make_routes(),
         *domains.make_routes(),
         *_make_definition_routes(definitions),
         *recorder.routes(),
@@ -190,11 +189,11 @@ async def _start_copier(
     await copier.resume_paused()
     replacer = containers.replacer
     core.background.spawn(replacer.watch.data.keep_expiring(), what="expiry of snapshots")
-    rollback = automatic.data_rollback = DataRollback(
+    rollback = DataRollback(
         **core.shared, replacer=replacer, data=replacer.watch.data, copier=copier
     )
     updates = UpdateRouter(replacer=replacer, rollback=rollback)
-    return [*make_copy_routes(copier), *updates.routes()]
+    return [*make_copy_routes(copier), *updates.routes(), *automatic.make_routes(rollback)]
 
 
 async def _start_trash(

@@ -28,8 +28,11 @@ class WithTags(Handler):
 class Releasing(ScriptedRegistry):
     def __init__(self):
         super().__init__()
-        self._server.RequestHandlerClass = WithTags
+        self.serve_with(WithTags)
         self._base = busybox_rootfs()
+
+    def serve_with(self, handler):
+        self._server.RequestHandlerClass = handler
 
     def release(self, name, word, then="exec sleep 600"):
         """Publish `name`, with its tag, as an image that prints `word`."""

@@ -188,7 +188,7 @@ def test_a_lone_container_goes_back_and_a_stop_bans_nothing(engine, registry):
         "run", "-d", "--name", "lone", "--stop-signal", "KILL", *flags, image, "sh", "/main"
     )
     engine.docker("exec", "lone", "touch", "/data/before")
-    assert "has had no update" in engine.sampan("updates", "rollback", "lone", check=False).stderr
+    assert "is on record" in engine.sampan("updates", "rollback", "lone", check=False).stderr
     successor = engine.inspect("lone")["Id"][:12] + "_lone"
     registry.release("lone:latest", "two")
     eventually(

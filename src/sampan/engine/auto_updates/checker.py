@@ -1,12 +1,9 @@
-"""Find a container's next release, and keep what is known of releases: sightings and bans.
-
-The replicas of a Compose service form one *subject*, with one stored history; any other container
-is a subject by its name.
-"""
+"""Find a container's next release, and keep what each subject knows: sightings, bans, faults."""
 
 import asyncio
 from collections.abc import Callable, Collection
 from contextlib import aclosing
+from enum import StrEnum
 from pathlib import Path
 
 import msgspec
@@ -14,7 +11,8 @@ from msgspec import field
 
 from sampan.engine.auto_updates import rules
 from sampan.engine.auto_updates.releases import Releases, read_credentials
-from sampan.engine.auto_updates.rules import Sighting, UpdateRule
+from sampan.engine.auto_updates.rules import Sighting
+from sampan.engine.auto_updates.watched import Watched, name_subject
 from sampan.engine.containers.record import Container
 from sampan.engine.images.remote.pull import Puller
 from sampan.engine.images.tag import Tagger
@@ -26,7 +24,7 @@ from sampan.lib.structs import Collaborator
 from sampan.lib.units import NANOS
 from sampan.oci.digest import Digest
 from sampan.oci.platform import Platform
-from sampan.oci.reference import Reference, parse_reference
+from sampan.oci.reference import Reference
 from sampan.oci.tags import advise_rule, list_allowed_tags
 from sampan.registry.failures import ErrorAnswer
 from sampan.registry.keychain import Credentials
@@ -35,42 +33,46 @@ from sampan.store.images import Image, ImageStore
 from sampan.store.metadata import Documents
 
 KEPT_NS = 90 * 86400 * NANOS  # the history of a subject that no longer exists
-NO_PLATFORM = "it has no image for this platform"
-_ROLLED_BACK = "it was rolled back"
+CHECK = "check"
+INSTALL = "install"
+
+
+class BanCause(StrEnum):
+    """The bans that steer later checks. The values are stored, so they must never be reworded."""
+
+    NO_PLATFORM = "it has no image for this platform"
+    ROLLED_BACK = "it was rolled back"
+
+
+class SubjectFault(msgspec.Struct, frozen=True):
+    """An error that the owner has to mend; it is over when its step, CHECK or INSTALL, succeeds."""
+
+    step: str
+    message: str
 
 
 class SubjectHistory(msgspec.Struct):
-    """The stored document of a subject. `untagged` is a release whose tag is yet to move.
-
-    `begun_ns` is the beginning of an update whose dependants are yet to be restarted.
-    """
+    """The stored document of a subject."""
 
     checked_ns: int = 0
     sightings: list[Sighting] = []
-    failures: dict[Digest, str] = {}
-    untagged: Sighting | None = None
-    begun_ns: int = 0
-    stopped: set[str] = set()  # the replicas that it has stopped
+    failures: dict[Digest, str] = {}  # the banned releases, each with the reason
+    untagged: Sighting | None = None  # a release whose tag is yet to move
+    begun_ns: int = 0  # of an update whose dependants are yet to be restarted
+    stopped: set[str] = set()  # the replicas that this update has stopped
+    fault: SubjectFault | None = None
+
+    def list_banned(self, cause: BanCause) -> set[Digest]:
+        return {digest for digest, reason in self.failures.items() if reason == cause}
 
 
-class Watched(msgspec.Struct, frozen=True):
-    container: Container
-    subject: str
-    reference: Reference  # with a tag, without a digest
-    rule: UpdateRule
-
-    def is_same(self, image: str) -> bool:
-        """Return whether an image's name has this repository, and a tag that the rule follows."""
-        name, _, tag = (
-            image.rpartition(":") if ":" in image.rpartition("/")[2] else (image, "", "latest")
-        )
-        is_followed = tag == self.reference.tag or (
-            self.rule.tags and self.rule.tags.fullmatch(tag)
-        )
-        return bool(is_followed) and parse_reference(name).name == self.reference.name
+class RegistryAnswer(msgspec.Struct, frozen=True):
+    newest: Sighting
+    allowed_tags: Collection[str]
+    advice: str  # if the rule matches no other tag
 
 
-RoundAnswers = dict[object, tuple[Sighting, Collection[str], str]]  # a round's answers
+RoundAnswers = dict[object, RegistryAnswer]  # by question, so that a round asks each once
 
 
 class ReleaseChecker(Collaborator, kw_only=True):
@@ -91,7 +93,8 @@ class ReleaseChecker(Collaborator, kw_only=True):
         """Read the stored histories that aren't known yet."""
         for subject, body in await self.workers.run(self.documents.all):
             history = msgspec.json.decode(body, type=SubjectHistory)
-            last_ns = max([history.checked_ns, *(one.last_ns for one in history.sightings)])
+            sighted_ns = [sighting.last_ns for sighting in history.sightings]
+            last_ns = max([history.checked_ns, *sighted_ns])
             if last_ns + KEPT_NS > gotime.now_ns():
                 self._histories.setdefault(subject, history)
             else:
@@ -105,44 +108,67 @@ class ReleaseChecker(Collaborator, kw_only=True):
             body = msgspec.json.encode(self.get_history(watched))
             await self.workers.run(self.documents.put, watched.subject, body)
 
+    async def follow_rename(self, watched: Watched, old_name: str) -> None:
+        """Move a lone container's history to its new name, away from whoever takes the old one."""
+        old_subject = name_subject(old_name, watched.reference)
+        history = self._histories.pop(old_subject, None)
+        if history is None:
+            return
+        self._histories[watched.subject] = history
+        await self.save(watched)
+        async with self._saving:
+            if old_subject not in self._histories:
+                await self.workers.run(self.documents.remove, old_subject)
+
+    async def set_fault(self, watched: Watched, fault: SubjectFault | None) -> None:
+        history = self.get_history(watched)
+        if history.fault != fault:
+            history.fault = fault
+            await self.save(watched)
+
     async def check(self, watched: Watched, answers: RoundAnswers) -> tuple[Sighting | None, str]:
         """Note the registry's newest release; return the next release and why it has to wait."""
-        container, history = watched.container, self.get_history(watched)
-        foreign = frozenset(key for key, why in history.failures.items() if why == NO_PLATFORM)
-        question = watched.reference, watched.rule.tags, foreign
+        history = self.get_history(watched)
+        foreign = frozenset(history.list_banned(BanCause.NO_PLATFORM))
+        question = (watched.reference, watched.rule.tags, foreign)
         if question not in answers:
             answers[question] = await self._ask_registry(watched, foreign)
-        newest, allowed, advice = answers[question]
-        history.sightings = seen = rules.note_newest(history.sightings, newest, allowed)
+        answer = answers[question]
+        seen = rules.note_newest(history.sightings, answer.newest, answer.allowed_tags)
+        history.sightings = seen
         await self.heed_rollback(watched)
-        running = await self.workers.run(self._list_digests, watched, container.image_id)
+        running = await self._list_digests(watched, watched.container.image_id)
         if history.untagged and history.untagged.digest in running:
             await self.move_tag(watched, history.untagged)
-        newer = rules.list_newer(seen, running, container.created_ns)
-        if running and history.sightings is seen:
+        newer = rules.list_newer(seen, running, watched.container.created_ns)
+        if running and history.sightings is seen:  # forget the releases before the running one
             history.sightings = seen[-len(newer) - 1 :]
         await self.save(watched)
-        release, why_not = rules.choose_release(
-            newer, history.failures, watched.rule.cooldown_ns, gotime.now_ns()
-        )
-        return release, why_not if release else advice or why_not
+        release, why_not = self._choose(watched, newer)
+        if release is None:
+            return None, answer.advice or why_not
+        return release, why_not
 
     async def recall(self, watched: Watched) -> tuple[Sighting | None, str]:
         """Return the next release and why it has to wait, by the earlier checks."""
-        container, history = watched.container, self.get_history(watched)
+        history = self.get_history(watched)
         if not history.sightings:
             return None, "not checked yet"
-        running = await self.workers.run(self._list_digests, watched, container.image_id)
-        newer = rules.list_newer(history.sightings, running, container.created_ns)
-        cooldown_ns = watched.rule.cooldown_ns
-        return rules.choose_release(newer, history.failures, cooldown_ns, gotime.now_ns())
+        running = await self._list_digests(watched, watched.container.image_id)
+        newer = rules.list_newer(history.sightings, running, watched.container.created_ns)
+        return self._choose(watched, newer)
 
-    async def _ask_registry(
-        self, watched: Watched, foreign: Collection[Digest]
-    ) -> tuple[Sighting, Collection[str], str]:
-        """Return the newest release that isn't `foreign`, the allowed tags, and any advice."""
-        reference, credentials = watched.reference, await self._read_credentials(watched.reference)
-        tags, advice = [present := reference.tag or ""], ""
+    def _choose(self, watched: Watched, newer: list[Sighting]) -> tuple[Sighting | None, str]:
+        failures = self.get_history(watched).failures
+        return rules.choose_release(newer, failures, watched.rule.cooldown_ns, gotime.now_ns())
+
+    async def _ask_registry(self, watched: Watched, foreign: Collection[Digest]) -> RegistryAnswer:
+        """Ask for the newest release that the rule allows, and whose digest isn't `foreign`."""
+        reference = watched.reference
+        credentials = await self._read_credentials(reference)
+        present = reference.tag or ""
+        tags = [present]
+        advice = ""
         if pattern := watched.rule.tags:
             offered = await self.releases.fetch_tags(reference, credentials)
             tags = await self.workers.run(list_allowed_tags, pattern, present, offered) or tags
@@ -153,55 +179,63 @@ class ReleaseChecker(Collaborator, kw_only=True):
             digest = await self.releases.fetch_digest(reference.with_tag(tags[-1]), credentials)
             if digest not in foreign or len(tags) == 1:
                 now_ns = gotime.now_ns()
-                return Sighting(tags[-1], digest, now_ns, now_ns), set(tags), advice
+                return RegistryAnswer(Sighting(tags[-1], digest, now_ns, now_ns), set(tags), advice)
             tags.pop()
 
     async def _read_credentials(self, name: Reference) -> Credentials:
         return await self.workers.run(read_credentials, self.find_logins(), name.domain)
 
-    def _list_digests(self, watched: Watched, image_id: str) -> set[Digest]:
-        """Return the sighted digests that are known to mean an image. Blocks."""
-        found = set[Digest]()
-        for one in self.get_history(watched).sightings:
-            named = self.images.find_named(watched.reference.with_digest(one.digest))
+    async def _list_digests(self, watched: Watched, image_id: str) -> set[Digest]:
+        """Return the sighted digests that are known to mean an image."""
+
+        def means_image(digest: Digest) -> bool:
+            named = self.images.find_named(watched.reference.with_digest(digest))
             images = [named.image, *self.images.companions(named)] if named else []
-            if any(image.id == image_id for image in images):
-                found.add(one.digest)
-        return found
+            return any(image.id == image_id for image in images)
+
+        sighted = [sighting.digest for sighting in self.get_history(watched).sightings]
+        return await self.workers.run(lambda: set(filter(means_image, sighted)))
 
     async def heed_rollback(self, watched: Watched) -> None:
         """Ban the release that the container's last change has rolled back, and take its tag."""
-        container, history = watched.container, self.get_history(watched)
-        changes = self.projects.list_changes(container.history_key)
-        left = [
-            (each.Command, one.Images[0])
-            for each in changes
-            for one in each.Replaced
-            if one.Name == container.name
-        ]
-        if not left or left[-1][0] != "rollback" or left[-1][1] == container.image_id:
+        container = watched.container
+        left_image = self._find_rolled_back(container)
+        if left_image is None:
             return
-        banned = await self.workers.run(self._list_digests, watched, left[-1][1])
-        banned -= history.failures.keys()
-        running = await self.workers.run(self._list_digests, watched, container.image_id)
-        returned = {one for one in running if history.failures.get(one) == _ROLLED_BACK}
-        if banned or returned:  # a second rollback undoes the first
-            named = await self.workers.run(self.images.find_named, watched.reference)
-            if named and named.image.id == left[-1][1]:  # or the next `up` would install it again
-                await self.tagger.tag(
-                    container.image_id, watched.reference.name, watched.reference.tag or ""
-                )
-            kept = {key: why for key, why in history.failures.items() if key not in returned}
-            history.failures = kept | dict.fromkeys(banned, _ROLLED_BACK)
-            await self.save(watched)
+        history = self.get_history(watched)
+        banned = await self._list_digests(watched, left_image) - history.failures.keys()
+        running = await self._list_digests(watched, container.image_id)
+        # A second rollback undoes the first.
+        returned = running & history.list_banned(BanCause.ROLLED_BACK)
+        if not banned and not returned:
+            return
+        reference = watched.reference
+        named = await self.workers.run(self.images.find_named, reference)
+        if named and named.image.id == left_image:  # or the next `up` would install it again
+            await self.tagger.tag(container.image_id, reference.name, reference.tag or "")
+        kept = {key: why for key, why in history.failures.items() if key not in returned}
+        history.failures = kept | dict.fromkeys(banned, BanCause.ROLLED_BACK)
+        await self.save(watched)
+
+    def _find_rolled_back(self, container: Container) -> str | None:
+        """Return the image that the container's last change left, if that was a rollback."""
+        for change in reversed(self.projects.list_changes(container.history_key)):
+            for replaced in change.Replaced:
+                if replaced.Name == container.name or not container.project:  # it may be renamed
+                    image = replaced.Images[0]
+                    is_left = change.Command == "rollback" and image != container.image_id
+                    return image if is_left else None
+        return None
 
     async def ban(self, members: list[Watched], release: Sighting, reason: str) -> None:
-        for one in members:
-            self.get_history(one).failures[release.digest] = reason
-            await self.save(one)
+        for member in members:
+            self.get_history(member).failures[release.digest] = reason
+            await self.save(member)
 
-    async def pull(self, watched: Watched, release: Sighting, platform: Platform) -> Image:
-        """Pull a release by its digest; forget it if the registry no longer has it."""
+    async def pull(self, watched: Watched, release: Sighting) -> Image:
+        """Pull a release for the container's platform; forget it if the registry has lost it."""
+        present = await self.workers.run(self.images.get, watched.container.image_id)
+        platform = present.spec.platform
         pinned = watched.reference.without_tag().with_digest(release.digest)
         try:
             await self.pull_named(pinned, platform)
@@ -210,7 +244,9 @@ class ReleaseChecker(Collaborator, kw_only=True):
             raise
         except ManifestMissing:
             history = self.get_history(watched)
-            history.sightings = [one for one in history.sightings if one.digest != release.digest]
+            history.sightings = [
+                kept for kept in history.sightings if kept.digest != release.digest
+            ]
             raise
         return await self.workers.run(self.images.resolve, str(pinned), platform)
 

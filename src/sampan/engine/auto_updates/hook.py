@@ -31,9 +31,9 @@ class HookSettings(msgspec.Struct, frozen=True):
     @property
     def url(self) -> str:
         host, _, port = self.address.rpartition(":")
-        return (
-            f"http://{socket.gethostname() if host in {'0.0.0.0', '[::]'} else host}:{port}{PATH}"
-        )
+        if host in {"0.0.0.0", "[::]"}:
+            host = socket.gethostname()
+        return f"http://{host}:{port}{PATH}"
 
 
 class _Repository(msgspec.Struct):
@@ -60,8 +60,10 @@ class UpdateHook:
         open_tcp: Callable[[str], socket.socket],
         on_push: Callable[[str], Awaitable[list[str]]],
     ) -> None:
-        self._documents, self._workers = documents, workers
-        self._open_tcp, self._on_push = open_tcp, on_push
+        self._documents = documents
+        self._workers = workers
+        self._open_tcp = open_tcp
+        self._on_push = on_push
         self._server = web.Server(self._answer, access_log=None)
         self._settings: HookSettings | None = None
         self._listener: asyncio.Server | None = None
@@ -70,22 +72,27 @@ class UpdateHook:
     async def enable(self, address: str = "") -> HookSettings:
         """Listen on `address`, by default the stored one; keep the secret. Raises Unavailable."""
         async with self._changing:
-            stored = await self._workers.run(self._documents.all)
-            wanted = HookSettings(DEFAULT_ADDRESS, secrets.token_urlsafe(32))
-            wanted = msgspec.json.decode(stored[0][1], type=HookSettings) if stored else wanted
-            wanted = HookSettings(address or wanted.address, wanted.secret)
-            if wanted != self._settings:
-                before = self._settings
-                self.close()  # the new address may have the same port
-                try:
-                    wanted = await self._listen(wanted)
-                    await self._workers.run(self._documents.put, KEY, msgspec.json.encode(wanted))
-                except Exception:
-                    self.close()
-                    if before is not None:
-                        await self._listen(before)
-                    raise
-            return wanted
+            stored = await self._read_stored()
+            wanted = HookSettings(address or stored.address, stored.secret)
+            before = self._settings
+            if wanted == before:
+                return wanted
+            self.close()  # the new address may have the same port
+            try:
+                served = await self._listen(wanted)
+                await self._workers.run(self._documents.put, KEY, msgspec.json.encode(served))
+            except Exception:
+                self.close()
+                if before is not None:
+                    await self._listen(before)
+                raise
+            return served
+
+    async def _read_stored(self) -> HookSettings:
+        """Return the stored settings, or else the default address with a new secret."""
+        for _, body in await self._workers.run(self._documents.all):
+            return msgspec.json.decode(body, type=HookSettings)
+        return HookSettings(DEFAULT_ADDRESS, secrets.token_urlsafe(32))
 
     async def _listen(self, wanted: HookSettings) -> HookSettings:
         listener = await self._workers.run(self._open_tcp, wanted.address)
@@ -104,7 +111,8 @@ class UpdateHook:
     def close(self) -> None:
         if self._listener is not None:
             self._listener.close()
-        self._listener = self._settings = None
+        self._listener = None
+        self._settings = None
 
     async def close_when_cancelled(self) -> None:
         try:

@@ -1,49 +1,54 @@
-"""Install a release in a project, as `compose up` would; or go back to the one before.
+"""Install a release in a project, as `compose up` would, or in a lone container.
 
     note the change -> run the migrations -> replace each container -> restart the dependants
 
-A *migration* is a service with the same image, whose end another one awaits. Each step looks at the
-containers first, so after a kill of the daemon the next check goes on where this one ended.
+Each step looks at the containers first, so after a kill of the daemon the next check goes on where
+this one ended. The first failure ends the installation; unfinished.py reports what that leaves.
 """
 
-import asyncio
-from collections.abc import Awaitable, Callable, Iterator, Sequence
+import time
+from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from functools import partial
 
-from msgspec import Struct, field
+from msgspec import Struct
 from msgspec.structs import replace
 
+from sampan.engine.auto_updates.mixture import AUTO_UPDATE, BegunRelease
+from sampan.engine.auto_updates.project import ProjectReplicas, get_service
+from sampan.engine.auto_updates.turns import UpdateTurns
+from sampan.engine.auto_updates.unfinished import UnfinishedReleases
+from sampan.engine.auto_updates.watched import Watched
 from sampan.engine.containers.create.validate import parse_container_mode
 from sampan.engine.containers.record import Container
 from sampan.engine.containers.verb import ContainerVerb
 from sampan.engine.definitions.containers import ContainerDefinitions
 from sampan.engine.definitions.model import ContainerDefinition
 from sampan.engine.definitions.order import order_to_start
-from sampan.engine.updates.data_rollback import DataRollback
 from sampan.engine.updates.policy import has_common_volume, read_policy
 from sampan.engine.updates.replacer import ReplaceOptions, Replacer
 from sampan.engine.updates.undo import ReplaceFailed
-from sampan.errors import Conflict, NotFound, NotModified, SampanError
-from sampan.lib.concurrency.locks import KeyedLocks
-from sampan.lib.ids import ContainerId
-from sampan.lib.labels import COMPOSE, UPDATE_SETTING
+from sampan.errors import Conflict, NotModified, SampanError
+from sampan.lib.labels import COMPOSE, UPDATE, UPDATE_SETTING
 from sampan.oci.digest import Digest
 from sampan.oci.reference import parse_reference
-from sampan.wire.replacement import DataRollbackRequest
 
 RECONNECTED_S = 120.0  # for a container whose network's owner has just been replaced
 MIGRATED_S = 3600.0  # after which the owner is told; a migration is never killed
-_SERVICE, _COMPLETED = f"{COMPOSE}service", "service_completed_successfully"
 
 
-class Release(Struct, frozen=True):
-    """A pulled image. `is_same` tells whether an image's name means a version of it."""
+class MigrationFailed(Conflict):
+    def __init__(self, migration: Container) -> None:
+        status = migration.state.exit_code
+        super().__init__(f"its migration {migration.name} exited with status {status}")
+
+
+class Release(Struct, frozen=True, kw_only=True):
+    """A pulled image, and the calls by which its installation keeps the subjects' histories."""
 
     tag: str
     digest: Digest
     image_id: Digest
-    is_same: Callable[[str], bool]
     on_switch: Callable[[], Awaitable[None]]
     on_stop: Callable[[Container], Awaitable[None]]  # before a replica is stopped for another
     was_stopped: Callable[[Container], bool]
@@ -52,84 +57,119 @@ class Release(Struct, frozen=True):
 class Installer(ContainerVerb, kw_only=True):
     replacer: Replacer
     definitions: ContainerDefinitions
-    _projects: KeyedLocks = field(default_factory=KeyedLocks)
-    _replacing: asyncio.Lock = field(default_factory=asyncio.Lock)
+    turns: UpdateTurns
+    unfinished: UnfinishedReleases
 
-    async def install(self, members: Sequence[ContainerId], release: Release) -> None:
-        """Update running containers of one project. Raises ReplaceFailed if the release is bad."""
-        key = self.registry.get(members[0]).history_key
-        async with self._projects.hold(key):  # no database is replaced under a migration
-            if not (
-                running := [one for key in members if (one := self._find_member(key, release))]
-            ):
+    def read_project(self, container: Container) -> ProjectReplicas:
+        return ProjectReplicas(container.project, self.definitions.list_lasting())
+
+    async def install(self, due: Sequence[Watched], release: Release) -> None:
+        """Update the running containers of one group.
+
+        Raises ReplaceFailed or MigrationFailed if the release is bad.
+        """
+        first = due[0]
+        async with self.turns.hold_project(first.container.history_key):
+            present = [self._find_member(watched.container.id, release) for watched in due]
+            members = [member for member in present if member]
+            if not members:
                 return
-            migrations = self._list_migrations(running, release.is_same)
-            for needed, condition, _ in (
-                need for one in migrations for need in self._list_needs(one)
-            ):
-                if condition != _COMPLETED and not needed.state.running:
-                    raise Conflict(f"{needed.name}, which a migration needs, doesn't run")
-            due = [one for one in (*migrations, *running) if one.image_id != release.image_id]
-            saved = [
-                one.id for one in due if one.own_labels.get(f"{UPDATE_SETTING}snapshot") == "true"
-            ]
-            await self.replacer.histories.note_change(
-                key, "auto-update", [one.id for one in due], saved
-            )
-            formers = [await self.definitions.export(one) for one in (*migrations, *running)]
-            # A replica that still runs is tried before those that were stopped for it.
-            for former in order_to_start(
-                [replace(one, StartedNs=int(not one.Running)) for one in formers]
-            ):
-                if former.Id in members:
-                    await self._update(former.Id, running, release)
+            project = self.read_project(first.container)
+            migrations = project.list_migrations(members, first.follows)
+            _check_needs(project, migrations)
+            if not project.replicas:
+                await self._take_steps(first.group, members, migrations, release)
+                return
+            begun = _describe_begin(first, release, project, members, migrations)
+            async with self.unfinished.installing(first.group, begun):
+                await self._take_steps(first.group, members, migrations, release)
+
+    async def _take_steps(
+        self,
+        group: str,
+        members: Sequence[Container],
+        migrations: Sequence[Container],
+        release: Release,
+    ) -> None:
+        key = members[0].history_key
+        involved = [*migrations, *members]
+        outdated = [container for container in involved if container.image_id != release.image_id]
+        replaced = [container.id for container in outdated]
+        saved = [container.id for container in outdated if _asks_for_snapshots(container)]
+        await self.replacer.histories.note_change(key, AUTO_UPDATE, replaced, saved)
+        formers = [await self.definitions.export(container) for container in involved]
+        # A replica that still runs is tried before those that were stopped for it.
+        ranked = [replace(former, StartedNs=0 if former.Running else 1) for former in formers]
+        member_ids = {member.id for member in members}
+        has_migrated = False
+        try:
+            for former in order_to_start(ranked):
+                if former.Id in member_ids:
+                    await self._update(former.Id, members, release)
                 else:
-                    await self._migrate(former, release, running[0])
+                    has_migrated = True
+                    await self._migrate(group, former, release, members[0])
+        except SampanError as error:
+            if has_migrated:  # a rollback of the data concerns the services that are left, too
+                await self.replacer.histories.note_error(key, _get_reason(error))
+            raise
+
+    # --- one container ----------------------------------------------------------------------------
 
     async def _update(
         self, identifier: str, members: Sequence[Container], release: Release
     ) -> None:
-        """Replace one container; stop its service's other replicas first if they share a volume."""
         await self.live.starts.until(partial(self._is_connected, identifier), RECONNECTED_S)
-        async with self._replacing:
-            if (old := self._find_member(identifier, release)) is None:
+        async with self.turns.hold_replacement(identifier):
+            old = self._find_member(identifier, release)
+            if old is None:
                 return
-            for one in filter(None, (self._find_running(each.id) for each in members)):
-                is_fellow = one.id != old.id and one.service == old.service
-                may_share = read_policy(old.own_labels).share_volumes
-                if is_fellow and has_common_volume(old, one) and not may_share:
-                    await release.on_stop(one)
-                    await self.replacer.stopper.stop(one.id)
+            await self._stop_fellow_writers(old, members, release)
             heir = await self._replace(await self.definitions.export(old), release)
             if not old.state.running:
                 await self.replacer.starter.start(heir.id)
             facts = {"previous": old.image_id, "previous_image": old.image_name}
             self.publish(heir, "auto_update", digest=release.digest, **facts)
 
-    def _find_member(self, identifier: str, release: Release) -> Container | None:
-        one = self.registry.find(identifier)
-        return one if one and release.was_stopped(one) else self._find_running(identifier)
+    async def _stop_fellow_writers(
+        self, old: Container, members: Sequence[Container], release: Release
+    ) -> None:
+        """Stop the service's other replicas if they share a volume with the one to be replaced."""
+        if read_policy(old.own_labels).share_volumes:
+            return
+        for member in members:
+            fellow = self._find_running(member.id)
+            if fellow is None or fellow.id == old.id or fellow.service != old.service:
+                continue
+            if has_common_volume(old, fellow):
+                await release.on_stop(fellow)
+                await self.replacer.stopper.stop(fellow.id)
 
-    async def resume(self, name: str) -> None:
-        """Start a replica that an update has stopped, unless its whole service was stopped."""
-        if (one := self.registry.find(name)) and not one.state.running:
-            fellows = (each for each in self._list_project(one) if each.state.running)
-            if any(each.service == one.service for each in fellows):
-                await self.replacer.starter.start(one.id)
+    def _find_member(self, identifier: str, release: Release) -> Container | None:
+        """Return a container if it runs, or if an update has stopped it."""
+        container = self.registry.find(identifier)
+        if container and release.was_stopped(container):
+            return container
+        return self._find_running(identifier)
 
     def _find_running(self, identifier: str) -> Container | None:
-        one = self.registry.find(identifier)
-        return one if one and one.state.running and not one.state.paused else None
+        container = self.registry.find(identifier)
+        if container and container.state.running and not container.state.paused:
+            return container
+        return None
 
     def _is_connected(self, identifier: str) -> bool:
-        one = self.registry.get(identifier)
-        owner = parse_container_mode(one.host.NetworkMode)
-        return not owner or bool(
-            self.registry.find(owner) and not (one.share and one.share.reconnecting)
-        )
+        """Return whether a container has a network of its own, or has joined its owner's."""
+        container = self.registry.get(identifier)
+        owner = parse_container_mode(container.host.NetworkMode)
+        if not owner:
+            return True
+        is_reconnecting = container.share is not None and container.share.reconnecting
+        return self.registry.find(owner) is not None and not is_reconnecting
 
     async def _replace(self, former: ContainerDefinition, release: Release) -> Container:
-        request, labels = former.Request, dict(former.Request.Labels or {})
+        request = former.Request
+        labels = dict(request.Labels or {})
         present = parse_reference(request.Image).with_default_tag()
         if release.tag != present.tag:
             request = replace(request, Image=present.with_tag(release.tag).familiar)
@@ -144,71 +184,34 @@ class Installer(ContainerVerb, kw_only=True):
         options = ReplaceOptions(image_id=release.image_id, files=former.Files, listener=hear_stage)
         return await self.replacer.replace(former.Id, request, options)
 
-    # --- the project ------------------------------------------------------------------------------
-
-    def _list_needs(self, container: Container) -> Iterator[tuple[Container, str, bool]]:
-        """Yield the containers in a container's `depends_on`, with condition and `restart`."""
-        for entry in filter(None, container.own_labels.get(f"{COMPOSE}depends_on", "").split(",")):
-            service, condition, restart, *_ = [*entry.split(":"), "", ""]
-            for one in self._list_project(container):
-                if one.own_labels.get(_SERVICE) == service:
-                    yield one, condition, restart == "true"
-
-    def _list_project(self, container: Container) -> list[Container]:
-        return [
-            other
-            for other in self.definitions.list_lasting()
-            if other.kind.is_updated and other.project and other.project == container.project
-        ]
-
-    def is_awaited(self, container: Container) -> bool:
-        """Return whether a service of the container's project waits for its end."""
-        entry = f",{container.given_labels.get(_SERVICE)}:{_COMPLETED}"
-        needs = (
-            one.given_labels.get(f"{COMPOSE}depends_on") for one in self._list_project(container)
-        )
-        return _SERVICE in container.given_labels and any(entry in f",{text}" for text in needs)
-
-    def _list_migrations(
-        self, members: Sequence[Container], is_same: Callable[[str], bool]
-    ) -> list[Container]:
-        """Return the migrations that these containers await, directly or through others."""
-        seen, found = list(members), {}
-        for container in seen:
-            for one, condition, _ in self._list_needs(container):
-                if condition == _COMPLETED and is_same(one.image_name):
-                    found[one.id] = one
-                if all(one.id != other.id for other in seen):
-                    seen.append(one)
-        return list(found.values())
+    # --- migrations -------------------------------------------------------------------------------
 
     async def _migrate(
-        self, former: ContainerDefinition, release: Release, waiting: Container
+        self, group: str, former: ContainerDefinition, release: Release, waiting: Container
     ) -> None:
         """Run the release's migration, unless that is done; put the former back if it fails."""
-        one = await self._await_end(former.Id)
-        if one.image_id != release.image_id:
-            one = await self._replace(former, release)
-        if one.state.exit_code or not one.state.started_ns:
-            self.live.attend(one.id)  # its failure is told as the update's
+        migration = await self._await_end(former.Id)
+        if migration.image_id != release.image_id:
+            migration = await self._replace(former, release)
+        if migration.state.exit_code or not migration.state.started_ns:
+            self.live.attend(migration.id)  # its failure is told as the update's
             with suppress(NotModified):
-                await self.replacer.starter.start(one.id)
-            one = await self._await_end(one.id)
-        if not one.state.exit_code and not one.state.manually_stopped:
+                await self.replacer.starter.start(migration.id)
+            migration = await self._await_end(migration.id)
+        if migration.state.manually_stopped:
+            failure = Conflict(f"the migration {migration.name} was stopped")
+        elif migration.state.exit_code:
+            failure = MigrationFailed(migration)
+            facts = {"image": migration.image_name, "image_id": migration.image_id}
+            facts |= {"reason": failure.message, "data": "the migration may have changed them"}
+            self.note(waiting, "update_failed", new=migration.id, **facts)
+        else:
             return
-        lines = await self.replacer.undoer.read_last_lines(one)
-        reason = f"its migration {one.name} exited with status {one.state.exit_code}"
-        report = "the migration may have changed them"
-        if not one.state.manually_stopped:
-            facts = {"image": one.image_name, "image_id": one.image_id, "new": one.id}
-            self.note(waiting, "update_failed", reason=reason, data=report, **facts)
-        await self.replacer.histories.note_error(one.history_key, reason)
         if former.ImageId != release.image_id:  # or the next `up` would run it again
             options = ReplaceOptions(image_id=former.ImageId, files=former.Files)
-            await self.replacer.replace(one.id, former.Request, options)
-        if one.state.manually_stopped:
-            raise Conflict(f"the migration {one.name} was stopped")
-        raise ReplaceFailed(waiting.name, reason, lines, report)
+            migration = await self.replacer.replace(migration.id, former.Request, options)
+        await self.unfinished.note_failed_migration(group, migration)
+        raise failure
 
     async def _await_end(self, identifier: str) -> Container:
         def has_ended() -> bool:
@@ -218,48 +221,76 @@ class Installer(ContainerVerb, kw_only=True):
             raise Conflict(f"the migration {self.registry.get(identifier).name} still runs")
         return self.registry.get(identifier)
 
+    # --- afterwards -------------------------------------------------------------------------------
+
+    async def resume(self, name: str) -> None:
+        """Start a replica that an update has stopped, unless its whole service was stopped."""
+        replica = self.registry.find(name)
+        if replica is None or replica.state.running:
+            return
+        fellows = self.read_project(replica).list_service(get_service(replica))
+        if any(fellow.state.running for fellow in fellows):
+            await self.replacer.starter.start(replica.id)
+
     async def restart_dependants(self, name: str, since_ns: int) -> None:
         """Restart the dependants with `restart: true` of a container that was started since."""
         updated = self._find_running(name)
         if updated is None or updated.state.started_ns < since_ns:
             return
-        for one in self._list_project(updated):
-            is_asked = any(
-                each.id == updated.id and asks for each, _, asks in self._list_needs(one)
-            )
-            is_older = one.state.started_ns < updated.state.started_ns and self._find_running(
-                one.id
-            )
-            if is_asked and is_older and not one.share:  # the reconnector restarts sharers
-                try:
-                    await self.replacer.stopper.restart(one.id)
-                except SampanError as error:
-                    self.note(
-                        one,
-                        "update_failed",
-                        reason=f"its restart failed: {error.message}",
-                        down="true",
-                    )
+        for dependant in self.read_project(updated).list_restarted_with(updated):
+            is_older = dependant.state.started_ns < updated.state.started_ns
+            # The reconnector restarts those that share a network.
+            if not is_older or dependant.share or not self._find_running(dependant.id):
+                continue
+            try:
+                await self.replacer.stopper.restart(dependant.id)
+            except SampanError as error:
+                reason = f"its restart failed: {error.message}"
+                self.note(dependant, "update_failed", reason=reason, down="true")
 
-    async def roll_back(self, text: str, data: DataRollback | None) -> Container:
-        """Undo the last update of a container outside of projects, and return the running one.
 
-        With `data`, its volumes first return to the snapshots of that update.
-        """
-        present = self.registry.get(text)
-        key, histories = present.history_key, self.replacer.histories
-        if service := present.own_labels.get(_SERVICE):
-            hint = f"sampan compose -p {key} rollback"
-            raise Conflict(f"{present.name} is the service {service} of a project", hint=hint)
-        if not (changes := histories.list_changes(key)):
-            raise NotFound(f"nothing to roll back: {present.name} has had no update")
-        former = changes[-1].Replaced[0]
-        if data:
-            numbers = {str(present.id): changes[-1].Number}
-            await data.roll_back(key, DataRollbackRequest(Changes=numbers, Replaced=[present.id]))
-        await histories.note_change(key, "rollback", [present.id])
-        options = ReplaceOptions(image_id=former.Images[0], files=former.Files)
-        heir = await self.replacer.replace(present.id, former.Config, options)
-        with suppress(NotModified):  # the bad release may have ended
-            await self.replacer.starter.start(heir.id)
-        return heir
+def _check_needs(project: ProjectReplicas, migrations: Sequence[Container]) -> None:
+    """Raise Conflict if a service that a migration works with doesn't run."""
+    for migration in migrations:
+        for needed, dependency in project.list_needed(migration):
+            if not dependency.is_awaited and not needed.state.running:
+                raise Conflict(f"{needed.name}, which a migration needs, doesn't run")
+
+
+def _asks_for_snapshots(container: Container) -> bool:
+    return container.own_labels.get(f"{UPDATE_SETTING}snapshot") == "true"
+
+
+def _get_reason(error: SampanError) -> str:
+    return error.reason if isinstance(error, ReplaceFailed) else error.message
+
+
+def _describe_begin(
+    first: Watched,
+    release: Release,
+    project: ProjectReplicas,
+    members: Sequence[Container],
+    migrations: Sequence[Container],
+) -> BegunRelease:
+    """Describe a release for all services that are to get it, also stopped and paused ones."""
+    involved = [*migrations, *members]
+    services = set(map(get_service, involved))
+    waiting = [
+        replica
+        for replica in project.replicas
+        if get_service(replica) not in services
+        and replica.own_labels.get(UPDATE) == first.container.own_labels[UPDATE]
+        and replica.image_id == first.container.image_id
+        and (replica.state.paused or not replica.state.running)
+    ]
+    return BegunRelease(
+        project=first.container.project,
+        repository=first.reference.without_tag().familiar,
+        tag=release.tag,
+        begun_s=int(time.time()),
+        images=[release.image_id],
+        formers={get_service(replica): replica.image_id for replica in [*waiting, *involved]},
+        migrations=sorted(set(map(get_service, migrations))),
+        waiting=sorted(set(map(get_service, waiting))),
+        has_snapshots=any(map(_asks_for_snapshots, involved)),
+    )

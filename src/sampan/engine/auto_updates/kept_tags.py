@@ -5,7 +5,7 @@ which still names the file's image. Its tag is stored by service, so that it out
 """
 
 import asyncio
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Mapping
 
 import msgspec
 from msgspec import field
@@ -45,16 +45,12 @@ class KeptTags(ContainerFeature, kw_only=True):
         if not (container.project and container.kind.is_updated):
             return
         key = container.service
+        before = self._kept.pop(key, None)
         is_updated = labels.get(f"{COMPOSE}image") not in {None, container.image_id}
-        kept = (
-            _Kept(container.image_name, container.own_labels.get(UPDATE, ""))
-            if is_updated
-            else None
-        )
-        if kept != self._kept.pop(key, None):
+        if is_updated:
+            self._kept[key] = _Kept(container.image_name, container.own_labels.get(UPDATE, ""))
+        if self._kept.get(key) != before:
             self.background.spawn(self._store(key), what=f"store the tag of {key}")
-        if kept:
-            self._kept[key] = kept
 
     async def _store(self, key: str) -> None:
         async with self._writing:
@@ -69,27 +65,40 @@ class KeptTags(ContainerFeature, kw_only=True):
         Raises Conflict if that image was removed and can't be pulled.
         """
         labels = request.Labels or {}
-        project = labels.get(PROJECT_LABEL, "")
         service = labels.get(SERVICE_LABEL, "")
-        if (kept := self._kept.get(join_service(project, service))) is None:
+        kept = self._kept.get(join_service(labels.get(PROJECT_LABEL, ""), service))
+        if kept is None:
             return request, []
-        rules = [read_labels(labels).get(UPDATE, "")]
-        if not kept.rule or f"{COMPOSE}hook" in labels:
-            same = ((key, one) for key, one in self._kept.items() if one.image == kept.image)
-            rules += [one.rule for key, one in same if key.startswith(f"{project}/")]
         try:
+            rules = self._list_rules(labels, kept)
             is_kept, text = compare_images(request.Image, kept.image, rules)
         except InvalidArgument:  # an image's id
             return request, []
-        name = parse_reference(kept.image).with_default_tag()
+        warnings = [f"service {service} {text}"] if text else []
+        if not is_kept:
+            return request, warnings
+        await self._ensure_image(service, kept.image)
+        return replace(request, Image=kept.image), warnings
+
+    def _list_rules(self, labels: Mapping[str, str], kept: _Kept) -> list[str]:
+        """Return a service's rule; a migration or hook also follows the services with its image."""
+        rules = [read_labels(labels).get(UPDATE, "")]
+        if kept.rule and f"{COMPOSE}hook" not in labels:
+            return rules
+        project = labels[PROJECT_LABEL]
+        for key, other in self._kept.items():
+            if other.image == kept.image and key.startswith(join_service(project, "")):
+                rules.append(other.rule)
+        return rules
+
+    async def _ensure_image(self, service: str, image: str) -> None:
+        name = parse_reference(image).with_default_tag()
         try:
-            if is_kept and not await self.workers.run(self.images.find_named, name):
+            if not await self.workers.run(self.images.find_named, name):
                 await self.pull(name)  # the client pulls only the file's tag
         except SampanError as error:
             raise Conflict(
-                f"service {service} was automatically updated to {kept.image}, which is gone: "
+                f"service {service} was automatically updated to {image}, which is gone: "
                 + error.message,
                 hint=f"pull it, or name it in the file; without {UPDATE} the file's tag applies",
             ) from error
-        warnings = [f"service {service} {text}"] if text else []
-        return replace(request, Image=kept.image) if is_kept else request, warnings

@@ -11,6 +11,8 @@ from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from pathlib import Path
 
+from msgspec import Struct
+
 from sampan.errors import InvalidArgument, Unavailable
 from sampan.oci.digest import Digest
 from sampan.oci.reference import Reference
@@ -27,11 +29,16 @@ PAUSE_S = 3600.0
 LONGEST_PAUSE_S = 86400.0
 
 
+class _Pause(Struct, frozen=True):
+    end_s: float = 0.0
+    length_s: float = 0.0
+
+
 class Releases:
     def __init__(self, registries: Registries, clock: Callable[[], float] = time.monotonic) -> None:
         self._registries = registries
         self._clock = clock
-        self._pauses: dict[str, tuple[float, float]] = {}  # by domain: the end, and the length
+        self._pauses: dict[str, _Pause] = {}  # by domain
         self._pages: dict[str, dict[str, ListPage]] = {}  # by repository and URL
 
     async def fetch_digest(self, reference: Reference, credentials: Credentials) -> Digest:
@@ -67,7 +74,8 @@ class Releases:
     async def _asking(self, reference: Reference) -> AsyncIterator[asyncio.Timeout]:
         """Keep the registry's pause, limit the time of its answer, and translate its errors."""
         domain = reference.domain
-        if (left_s := self._pauses.get(domain, (0.0, 0.0))[0] - self._clock()) > 0:
+        left_s = self._pauses.get(domain, _Pause()).end_s - self._clock()
+        if left_s > 0:
             raise Unavailable(f"{domain} limits requests: it is asked again in {left_s:.0f} s")
         try:
             async with asyncio.timeout(ANSWER_S) as limit:
@@ -81,11 +89,14 @@ class Releases:
     def note_refusal(self, domain: str, error: ErrorAnswer) -> None:
         """Pause requests to a registry if its answer was 429."""
         now_s = self._clock()
-        end_s, last_s = self._pauses.get(domain, (0.0, 0.0))
-        if error.status == 429 and end_s <= now_s:
-            grown_s = min(2 * last_s, PAUSE_S) if now_s - end_s < 2 * PAUSE_S else 0.0
-            pause_s = min(error.retry_after_s or max(grown_s, FIRST_PAUSE_S), LONGEST_PAUSE_S)
-            self._pauses[domain] = now_s + pause_s, pause_s
+        last = self._pauses.get(domain, _Pause())
+        if error.status != 429 or now_s < last.end_s:
+            return
+        length_s = FIRST_PAUSE_S
+        if now_s - last.end_s < 2 * PAUSE_S:  # the registry has refused again soon
+            length_s = max(length_s, min(2 * last.length_s, PAUSE_S))
+        length_s = min(error.retry_after_s or length_s, LONGEST_PAUSE_S)
+        self._pauses[domain] = _Pause(now_s + length_s, length_s)
 
 
 def read_credentials(file: Path, domain: str) -> Credentials:

@@ -64,10 +64,18 @@ def is_open(window: str, minute: int) -> bool:
     if not window:
         return True
     match = WINDOW.fullmatch(window)
-    start, end = (int(match[n]) * 60 + int(match[n + 1]) for n in (1, 3)) if match else (0, 0)
-    if start == end:
+    if match is None or _read_minute(match, 1) == _read_minute(match, 3):
         raise InvalidArgument(f"invalid update window {window!r}: it is like 02:00-05:00")
-    return start <= minute < end if start < end else not end <= minute < start
+    start = _read_minute(match, 1)
+    end = _read_minute(match, 3)
+    if start < end:
+        return start <= minute < end
+    return minute >= start or minute < end  # it spans midnight
+
+
+def _read_minute(match: re.Match[str], group: int) -> int:
+    """Return the minute of the day whose hour is in a group, and whose minute is in the next."""
+    return int(match[group]) * 60 + int(match[group + 1])
 
 
 def note_newest(
@@ -78,14 +86,15 @@ def note_newest(
     A cooldown begins anew if a wrong clock has dated its beginning in the future.
     """
     now_ns = newest.last_ns
-    kept = [
-        replace(one, first_ns=now_ns, last_ns=now_ns) if is_ahead(one.first_ns, now_ns) else one
-        for one in sightings
-        if one.tag in tags
-    ]
-    for place, one in enumerate(kept):
-        if (one.tag, one.digest) == (newest.tag, newest.digest):
-            return [*kept[:place], replace(one, last_ns=newest.last_ns)]
+    kept: list[Sighting] = []
+    for sighting in sightings:
+        if sighting.tag not in tags:
+            continue
+        first_ns = now_ns if is_ahead(sighting.first_ns, now_ns) else sighting.first_ns
+        if sighting.tag == newest.tag and sighting.digest == newest.digest:
+            return [*kept, replace(newest, first_ns=first_ns)]
+        last_ns = sighting.last_ns if first_ns == sighting.first_ns else now_ns
+        kept.append(replace(sighting, first_ns=first_ns, last_ns=last_ns))
     return [*kept, newest]
 
 
@@ -96,24 +105,31 @@ def list_newer(
 
     If that image was never sighted, only releases seen since the container's creation are newer.
     """
-    places = [place for place, one in enumerate(sightings) if one.digest in running]
+    places = [place for place, sighting in enumerate(sightings) if sighting.digest in running]
     if places:
         return list(sightings[places[-1] + 1 :])
-    return [one for one in sightings[:-1] if one.last_ns >= created_ns] + list(sightings[-1:])
+    recent = [sighting for sighting in sightings[:-1] if sighting.last_ns >= created_ns]
+    return [*recent, *sightings[-1:]]
 
 
 def choose_release(
     newer: Sequence[Sighting], failures: Mapping[Digest, str], cooldown_ns: int, now_ns: int
 ) -> tuple[Sighting | None, str]:
     """Return the release to install now, or else the next one or None, and why not to install."""
-    untried = [one for one in newer if one.digest not in failures]
-    if ripe := [one for one in untried if one.first_ns + cooldown_ns <= now_ns or not cooldown_ns]:
-        return ripe[-1], ""
+    untried = [release for release in newer if release.digest not in failures]
+    for release in reversed(untried):
+        if not cooldown_ns or release.first_ns + cooldown_ns <= now_ns:
+            return release, ""
     if untried:
-        minutes = -((now_ns - untried[0].first_ns - cooldown_ns) // UNITS_NS["m"])
-        parts = {"d": minutes // 1440, "h": minutes // 60 % 24, "m": minutes % 60}
-        left = "".join(f"{count}{unit}" for unit, count in parts.items() if count)
+        left = _format_left(untried[0].first_ns + cooldown_ns - now_ns)
         return untried[0], f"waits: the cooldown ends in {left}"
     if newer:
         return newer[-1], f"failed, not tried again: {failures[newer[-1].digest]}"
     return None, "up to date"
+
+
+def _format_left(left_ns: int) -> str:
+    """Format a time in days, hours and minutes, rounded up."""
+    minutes = (left_ns + UNITS_NS["m"] - 1) // UNITS_NS["m"]
+    parts = {"d": minutes // 1440, "h": minutes // 60 % 24, "m": minutes % 60}
+    return "".join(f"{count}{unit}" for unit, count in parts.items() if count)

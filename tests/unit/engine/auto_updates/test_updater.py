@@ -1,53 +1,187 @@
+"""The updater and its checker, with a registry, images and an installer that are made up."""
+
+import asyncio
 import errno
-from functools import partial
+from contextlib import asynccontextmanager
 from types import SimpleNamespace
-from unittest.mock import AsyncMock, MagicMock
 
 import pytest
+from msgspec.structs import replace
 
-from sampan.engine.auto_updates import updater as module
-from sampan.engine.auto_updates.updater import RETRY_NS, ImageUpdater
+from sampan.engine.auto_updates import faults
+from sampan.engine.auto_updates.checker import ReleaseChecker
+from sampan.engine.auto_updates.project import ProjectReplicas
+from sampan.engine.auto_updates.updater import ImageUpdater, UpdateSettings
+from sampan.engine.containers.record import RunState
 from sampan.engine.updates.undo import ReplaceFailed
 from sampan.errors import Conflict, Denied, Unavailable
+from sampan.store.metadata import Documents
 from sampan.store.trees.members import NoSpace
+from sampan.wire.containers import CreateRequest
+from unit.engine.containers.samples import container
 
 HOUR_NS = 3600 * 10**9
+NEW = "sha256:" + "cd" * 32
+
+
+class Outside:
+    """Stands for all that the updater works with. `refusal` and `failure` are raised if set."""
+
+    def __init__(self):
+        self.refusal = None  # by the registry
+        self.failure = None  # of an installation
+        self.installed = []
+        self.unfinished = self
+
+    async def fetch_digest(self, _reference, _credentials):
+        if self.refusal:
+            raise self.refusal
+        return NEW
+
+    async def pull_reference(self, _name, **_options):
+        yield
+
+    def get(self, _image_id):
+        return SimpleNamespace(spec=SimpleNamespace(platform=None))
+
+    def resolve(self, _name, _platform):
+        return SimpleNamespace(id=NEW)
+
+    def find_named(self, _reference):
+        return None
+
+    def list_changes(self, _key):
+        return []
+
+    async def load(self):
+        return
+
+    def read_project(self, _container):
+        return ProjectReplicas("", [])
+
+    async def install(self, _due, release):
+        if self.failure:
+            raise self.failure
+        self.installed.append(release.digest)
+
+    async def restart_dependants(self, _name, _since_ns):
+        return
+
+
+@pytest.fixture
+def outside():
+    return Outside()
+
+
+@pytest.fixture
+def start_updater(shared, database, outside, tmp_path):
+    """`start_updater()` is the life of one daemon's updater, with the labelled container `app`."""
+    labels = {"org.sampan.update": "digest"}
+    app = container("app", Image="example.test/app:1", Labels=labels, state=RunState(pid=7))
+    app = replace(app, request=CreateRequest(), asked_labels=tuple(labels))
+
+    @asynccontextmanager
+    async def start():
+        if app.id not in shared["registry"]:
+            await shared["registry"].add(app)
+        checker = ReleaseChecker(
+            find_logins=lambda: tmp_path / "config.json",
+            workers=shared["workers"],
+            documents=Documents(database, "update-history"),
+            **dict.fromkeys(("projects", "releases", "images", "puller", "tagger"), outside),
+        )
+        settings = UpdateSettings(HOUR_NS, "")
+        updater = ImageUpdater(
+            **shared, settings=lambda: settings, checker=checker, installer=outside
+        )
+        shared["background"].spawn(updater.run(), what="updater")
+        try:
+            yield updater
+        finally:
+            await shared["background"].aclose()
+
+    return start
+
+
+async def check(updater):
+    """Let the updater attend to `app` now, and wait until it has finished."""
+    before = asyncio.all_tasks()
+    assert await updater.note_push("app") == ["app"]
+    await asyncio.gather(*asyncio.all_tasks() - before)
+
+
+async def read_status(updater):
+    (row,) = await updater.list_statuses(asks=False)
+    return row.status
+
+
+async def list_details(updater):
+    return [finding.detail for finding in await updater.list_failing()]
 
 
 @pytest.mark.parametrize(
     ("cause", "is_given_up"),
     [(Conflict("exited"), True), (NoSpace("x"), False), (OSError(errno.ENOSPC, "full"), False)],
 )
-async def test_a_release_is_not_given_up_because_the_disk_was_full(cause, is_given_up):
-    failure = ReplaceFailed("app", "why", [])
-    failure.__cause__ = cause
-    updater = MagicMock(checker=AsyncMock(get_history=MagicMock()), workers=AsyncMock())
-    updater._explain_wait.return_value = ""
-    updater.installer.install = AsyncMock(side_effect=failure)
-    with pytest.raises(ReplaceFailed):
-        await ImageUpdater._update(updater, [MagicMock()], MagicMock())
-    assert updater.checker.ban.called == is_given_up
-
-
-@pytest.mark.parametrize(
-    ("error", "is_passing"), [(Unavailable("429"), True), (Denied("no"), False)]
-)
-def test_a_passing_fault_is_tried_again_soon_and_a_lasting_one_is_told_once(
-    monkeypatch, error, is_passing
+async def test_a_release_is_not_given_up_because_the_disk_was_full(
+    start_updater, outside, cause, is_given_up
 ):
-    updater, watched = MagicMock(_faults={}, _pushed=set()), MagicMock()
-    updater.settings.return_value.interval_ns = HOUR_NS
-    history = updater.checker.get_history.return_value = SimpleNamespace(
-        checked_ns=module.gotime.now_ns(), begun_ns=0
-    )
-    noting = partial(ImageUpdater._noting_failure, updater, [watched])
-    with noting():
-        raise error
-    assert ImageUpdater._is_due(updater, watched, module.gotime.now_ns() + RETRY_NS) == is_passing
-    assert not ImageUpdater._is_due(updater, watched, history.checked_ns)
-    assert updater.note.called != is_passing
-    monkeypatch.setattr(module, "LASTING_S", 0)
-    for _ in range(2):
-        with noting():
-            raise error
-    assert updater.note.call_count == 1
+    outside.failure = ReplaceFailed("app", "why", [])
+    outside.failure.__cause__ = cause
+    async with start_updater() as updater:
+        await check(updater)
+        assert await list_details(updater) == []  # the undo has told the owner
+        outside.failure = None
+        await check(updater)
+        assert outside.installed == ([] if is_given_up else [NEW])
+
+
+async def test_a_denial_is_a_problem_until_a_check_succeeds_also_after_a_restart(
+    start_updater, outside
+):
+    outside.refusal = Denied("no access")
+    async with start_updater() as updater:
+        await check(updater)
+        assert await list_details(updater) == ["no access"]
+    outside.refusal = Unavailable("no answer")
+    async with start_updater() as updater:
+        assert await read_status(updater) == "error: no access"
+        await check(updater)
+        assert await list_details(updater) == ["no access"]
+        outside.refusal = None
+        await updater.list_statuses()
+        assert await list_details(updater) == []
+
+
+async def test_a_fault_of_the_installation_outlasts_checks_that_succeed(start_updater, outside):
+    outside.failure = Conflict("db doesn't run")
+    async with start_updater() as updater:
+        await check(updater)
+        await updater.list_statuses()
+        assert await list_details(updater) == ["db doesn't run"]
+        outside.failure = None
+        await check(updater)
+        assert await list_details(updater) == []
+
+
+async def test_a_passing_fault_is_tried_again_soon_and_told_only_if_it_lasts(
+    start_updater, outside, monkeypatch
+):
+    outside.failure = Unavailable("429")
+    async with start_updater() as updater:
+        await check(updater)
+        assert await read_status(updater) == "updates in 5m; the last attempt: 429"
+        assert await list_details(updater) == []
+        monkeypatch.setattr(faults, "LASTING_S", 0)
+        await check(updater)
+        assert await list_details(updater) == ["429"]
+
+
+async def test_an_outage_of_the_registry_is_timed_anew_after_a_good_answer(start_updater, outside):
+    outside.refusal = Unavailable("no answer")
+    async with start_updater() as updater:
+        await check(updater)
+        assert await read_status(updater) == "error: no answer"
+        outside.refusal = None
+        await check(updater)
+        assert "error" not in await read_status(updater)

@@ -1,0 +1,87 @@
+"""The containers of one Compose project, and what their `depends_on` says. Pure.
+
+A *migration* is a service whose end another one awaits, and which has a version of the same image.
+"""
+
+from collections.abc import Callable, Iterable, Iterator, Sequence
+
+from msgspec import Struct
+
+from sampan.engine.containers.kinds import SERVICE_LABEL
+from sampan.engine.containers.record import Container
+from sampan.lib.labels import COMPOSE
+
+_COMPLETED = "service_completed_successfully"
+
+
+class Dependency(Struct, frozen=True):
+    """One entry of a container's `depends_on`."""
+
+    service: str
+    is_awaited: bool  # the dependant starts only after this service has ended with status 0
+    restarts: bool  # the dependant restarts when this service is updated
+
+
+def get_service(container: Container) -> str:
+    """Return the container's Compose service, or "" if it is in no project."""
+    return container.given_labels.get(SERVICE_LABEL, "")
+
+
+def list_dependencies(container: Container) -> Iterator[Dependency]:
+    entries = container.given_labels.get(f"{COMPOSE}depends_on", "").split(",")
+    for entry in filter(None, entries):
+        service, _, rest = entry.partition(":")
+        condition, _, restart = rest.partition(":")
+        yield Dependency(service, is_awaited=condition == _COMPLETED, restarts=restart == "true")
+
+
+class ProjectReplicas:
+    """The replicas of a project's services at one moment; none if `project` is ""."""
+
+    def __init__(self, project: str, lasting: Iterable[Container]) -> None:
+        self.replicas = [
+            container
+            for container in lasting
+            if project and container.project == project and container.kind.is_updated
+        ]
+
+    def list_service(self, service: str) -> list[Container]:
+        return [replica for replica in self.replicas if get_service(replica) == service]
+
+    def list_needed(self, container: Container) -> Iterator[tuple[Container, Dependency]]:
+        """Yield the containers in a container's `depends_on`, each with its entry there."""
+        for dependency in list_dependencies(container):
+            for needed in self.list_service(dependency.service):
+                yield needed, dependency
+
+    def is_awaited(self, container: Container) -> bool:
+        """Return whether a service of the project waits for the container's end."""
+        for replica in self.replicas:
+            for dependency in list_dependencies(replica):
+                if dependency.is_awaited and dependency.service == get_service(container):
+                    return True
+        return False
+
+    def list_migrations(
+        self, members: Sequence[Container], follows: Callable[[str], bool]
+    ) -> list[Container]:
+        """Return the migrations that these containers await, directly or through others."""
+        migrations: dict[str, Container] = {}
+        visited = {member.id for member in members}
+        pending = list(members)
+        while pending:
+            for needed, dependency in self.list_needed(pending.pop(0)):
+                if dependency.is_awaited and follows(needed.image_name):
+                    migrations[needed.id] = needed
+                if needed.id not in visited:
+                    visited.add(needed.id)
+                    pending.append(needed)
+        return list(migrations.values())
+
+    def list_restarted_with(self, updated: Container) -> Iterator[Container]:
+        """Yield the replicas that depend on a container with `restart: true`."""
+        service = get_service(updated)
+        for replica in self.replicas:
+            entries = list_dependencies(replica)
+            if any(entry.restarts and entry.service == service for entry in entries):
+                yield replica

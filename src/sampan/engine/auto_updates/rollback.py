@@ -1,0 +1,60 @@
+"""`sampan updates rollback`: undo the last update of a container outside of projects."""
+
+from contextlib import suppress
+
+from sampan.engine.auto_updates.project import get_service
+from sampan.engine.containers.record import Container
+from sampan.engine.containers.verb import ContainerVerb
+from sampan.engine.updates.data_rollback import DataRollback
+from sampan.engine.updates.replacer import ReplaceOptions, Replacer
+from sampan.errors import Conflict, NotFound, NotModified
+from sampan.wire.replacement import DataRollbackRequest, ProjectChange
+
+
+class NoUpdateOnRecord(NotFound):
+    def __init__(self, container: Container) -> None:
+        super().__init__(
+            f"nothing to roll back: no update of {container.name} is on record; "
+            "those by Sampan 0.1, and those before a restore, aren't",
+            hint="`sampan images` lists the earlier images that are left",
+        )
+
+
+class LoneRollback(ContainerVerb, kw_only=True):
+    replacer: Replacer
+    data: DataRollback
+
+    async def roll_back(self, text: str, *, with_data: bool) -> Container:
+        """Return a container to its former version, and return the one that runs then.
+
+        `with_data` first returns its data to that update's snapshots. After a failed update the
+        former version still runs, so only the data go back.
+        """
+        present = self.registry.get(text)
+        key = present.history_key
+        if service := get_service(present):
+            hint = f"sampan compose -p {key} rollback"
+            raise Conflict(f"{present.name} is the service {service} of a project", hint=hint)
+        change = self._find_change(key, with_data=with_data)
+        if change is None:
+            raise NoUpdateOnRecord(present)
+        if with_data:
+            replaced = [str(present.id)] if change.Replaced else []
+            asked = DataRollbackRequest(Changes={present.id: change.Number}, Replaced=replaced)
+            await self.data.roll_back(key, asked)
+        if not change.Replaced:
+            return present
+        former = change.Replaced[0]
+        await self.replacer.histories.note_change(key, "rollback", [present.id])
+        options = ReplaceOptions(image_id=former.Images[0], files=former.Files)
+        heir = await self.replacer.replace(present.id, former.Config, options)
+        with suppress(NotModified):  # the bad release may have ended
+            await self.replacer.starter.start(heir.id)
+        return heir
+
+    def _find_change(self, key: str, *, with_data: bool) -> ProjectChange | None:
+        """Return the last change that has left something to undo."""
+        for change in reversed(self.replacer.histories.list_changes(key, failed=with_data)):
+            if change.Replaced or any(failure.LeftTraces for failure in change.Failed):
+                return change
+        return None
