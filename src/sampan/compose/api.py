@@ -5,18 +5,20 @@ Thread-safe, because the client holds no connection between calls. Answers are t
 from `find_...` and an EngineError with status 404 everywhere else.
 """
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from typing import Any
 
 from sampan.client.api import Client, Hijacked, encode_filters
 from sampan.client.errors import EngineError
 from sampan.client.exchange import Response, quote
-from sampan.lib.features import DATA_ROLLBACK, ROLLING_UPDATES
+from sampan.lib.features import DATA_ROLLBACK, PROJECT_FILES, ROLLING_UPDATES
 
 Json = dict[str, Any]
 Query = list[tuple[str, str]]
+FORBIDDEN = 403
 NOT_FOUND = 404
+INTERNAL_ERROR = 500
 
 
 class EngineApi:
@@ -225,10 +227,34 @@ class EngineApi:
         query = encode_filters({"label": list(labels), "dangling": ["false"]})
         return list(self.client.get("/images/json", query))
 
+    def import_image(self, name: str, archive: Iterable[bytes], labels: Mapping[str, str]) -> str:
+        """Make an image of an archive of files, and return its id."""
+        query = [("fromSrc", "-"), ("repo", name)]
+        query += [("changes", f"LABEL {key}={value}") for key, value in labels.items()]
+        response = self.client.call("POST", "/images/create", query=query, body=archive)
+        *_, last = self.client.objects(response)
+        if "error" in last:
+            raise EngineError(INTERNAL_ERROR, last["error"])
+        return str(last["status"])
+
     def remove_image(self, image: str) -> None:
         self.client.delete(f"/images/{quote(image, '/:@')}")
 
     # The engine
+
+    def describe_files(self, paths: Sequence[str], containers: Sequence[str]) -> Json | None:
+        """Return the `Absent` paths and the containers' `Copies`; None if the engine can't tell."""
+        if not self.client.has(PROJECT_FILES):
+            return None
+        query = [("path", path) for path in paths]
+        query += [("container", container) for container in containers]
+        try:
+            facts: Json = self.client.get("/sampan/files", query)
+        except EngineError as error:
+            if error.status not in {FORBIDDEN, NOT_FOUND}:  # a proxy for Docker's routes
+                raise
+            return None
+        return facts
 
     def events(self, query: Query) -> Response:
         return self.client.call("GET", "/events", query=query)

@@ -67,11 +67,17 @@ class Apply:
         self._gone: set[str] = set()
         self._stopped: set[str] = set()
         self._rolled: set[str] = set()  # the new containers of updates
+        self._injected: set[str] = set()
         self._replaced: frozenset[str] = frozenset()
         self.heard: Heard | None = None  # gets the output of hooks
         self._failed_update: SampanError | None = None
         self.containers = ProjectContainers(observed.containers)
         self.warnings: list[str] = []
+
+    @property
+    def project(self) -> Project:
+        """The project as it is applied, with the files that were sent."""
+        return self._project
 
     def progress_to(self, progress: Progress) -> None:
         """Send further reports to this display."""
@@ -309,8 +315,21 @@ class Apply:
         body = self._make_body(service, action, replaced)
         answer = self._api.create_container(name, service.platform, body)
         self.warnings.extend(answer.get("Warnings") or ())
-        self.containers.put(service.name, answer["Id"], name)
-        return str(answer["Id"])
+        container = str(answer["Id"])
+        if any(secret.source in self._project.sent_secrets for secret in service.secrets):
+            self._inject_at_once(service, container)
+        self.containers.put(service.name, container, name)
+        return container
+
+    def _inject_at_once(self, service: ComposeService, container: str) -> None:
+        """Copy the files into a new container, or remove it: a later `start` sends no secret."""
+        try:
+            inject(self._api, self._project, service, container)
+        except BaseException:
+            with suppress(SampanError):
+                self._api.remove_container(container, force=True)
+            raise
+        self._injected.add(container)
 
     def _make_body(
         self, service: ComposeService, action: PlanAction, replaced: ObservedContainer | None
@@ -355,7 +374,8 @@ class Apply:
         service = self._project.services[action.key]
         container = self.containers.find(action.key, action.name)
         with report_step(self._progress, name_container(action.name), "Starting", "Started"):
-            inject(self._api, self._project, service, container)
+            if container not in self._injected:
+                inject(self._api, self._project, service, container)
             self._api.start_container(container)
             run_hooks(self._api, service.name, container, service.post_start, self.heard)
 

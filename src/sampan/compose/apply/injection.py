@@ -25,10 +25,21 @@ def list_injected(
     return [entry for entry in found if not (entry[1].file or entry[1].external)]
 
 
+def is_unset(project: Project, file: FileObject) -> bool:
+    """Return whether the content is to come from a variable that isn't set."""
+    return (
+        bool(file.environment) and not file.content and file.environment not in project.environment
+    )
+
+
+def encode_content(file: FileObject) -> bytes:
+    return file.content.encode("utf-8", "surrogateescape")
+
+
 def inject(api: EngineApi, project: Project, service: ComposeService, container: str) -> None:
     """Copy the secrets and configs that aren't bound files into the container."""
     for kind, file, reference, target in list_injected(project, service):
-        if file.environment and not file.content and file.environment not in project.environment:
+        if is_unset(project, file):
             variable = f'environment variable "{file.environment}"'
             raise InvalidArgument(f'{variable} required by {kind} "{file.name}" is not set')
         if service.read_only:
@@ -36,7 +47,7 @@ def inject(api: EngineApi, project: Project, service: ComposeService, container:
                 f'cannot create {kind} "{file.name}" in read-only service {service.name}: '
                 "`file` is the sole supported option"
             )
-        archive = pack_file(target, file.content.encode("utf-8", "surrogateescape"), reference)
+        archive = pack_file(target, encode_content(file), reference)
         api.put_archive(container, "/", archive, copy_owner=bool(reference.uid or reference.gid))
 
 

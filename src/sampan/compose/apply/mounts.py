@@ -3,7 +3,8 @@
 The short form (`Binds`) is used wherever it can say all, because only it makes missing host
 directories; the long one (`Mounts`) for the rest. Files of secrets and configs are bound read-only;
 those with other content are copied in before the start (see `injection`). Volumes of the container
-that is replaced come along where the service or the image wants an anonymous one.
+that is replaced come along where the service or the image wants an anonymous one. A path that
+was sent from another machine is mounted from its image.
 """
 
 from collections.abc import Mapping, Sequence
@@ -17,9 +18,11 @@ from sampan.compose.model.attributes import (
 )
 from sampan.compose.model.model import ComposeService, FileObject, Project
 from sampan.errors import Unsupported
+from sampan.lib.jsontext import encode
 from sampan.lib.records import LightRecord, replace
 
 BIND, VOLUME, TMPFS, IMAGE = "bind", "volume", "tmpfs", "image"
+SENT_ENTRY = "content"  # the name of a sent path in its image
 SECRETS_DIRECTORY = "/run/secrets/"
 _RECURSION = {
     "disabled": "NonRecursive",
@@ -62,6 +65,8 @@ def translate_mounts(
     for volume in service.volumes:
         if volume.type == VOLUME and not volume.source and volume.target in carried:
             mounts[volume.target] = carried[volume.target]
+        elif is_sent(project, volume):
+            mounts[volume.target] = _mount_sent(project, volume.source, volume.target)
         elif text := _format_bind(project, volume):
             binds.append(text)
         else:
@@ -69,8 +74,45 @@ def translate_mounts(
     for reference in service.secrets:
         _add_file(mounts, "secret", project.secrets[reference.source], get_secret_target(reference))
     for reference in service.configs:
-        _add_file(mounts, "config", project.configs[reference.source], get_config_target(reference))
+        config = project.configs[reference.source]
+        target = get_config_target(reference)
+        if config.file in project.sent_paths:
+            mounts[target] = _mount_sent(project, config.file, target)
+        else:
+            _add_file(mounts, "config", config, target)
     return Mounts(tuple(binds), tuple(mounts.values()))
+
+
+def is_sent(project: Project, volume: VolumeMount) -> bool:
+    return volume.type == BIND and volume.read_only and volume.source in project.sent_paths
+
+
+def _mount_sent(project: Project, source: str, target: str) -> Json:
+    return {
+        "Type": IMAGE,
+        "Source": project.sent_paths[source].image,
+        "Target": target,
+        "ReadOnly": True,
+        "ImageOptions": {"Subpath": SENT_ENTRY},
+    }
+
+
+def describe_sent_files(project: Project, service: ComposeService) -> str:
+    """Return the value of the label SENT_FILES, or "" if none of the service's files was sent.
+
+    Secrets have no digest there: labels are shown to many, and a short password can be guessed.
+    """
+    sources = {
+        volume.target: volume.source for volume in service.volumes if is_sent(project, volume)
+    }
+    for reference in service.configs:
+        if (file := project.configs[reference.source].file) in project.sent_paths:
+            sources[get_config_target(reference)] = file
+    digests = {target: project.sent_paths[source].digest for target, source in sources.items()}
+    for reference in service.secrets:
+        if reference.source in project.sent_secrets:
+            digests[get_secret_target(reference)] = ""
+    return encode(digests, sort_keys=True) if digests else ""
 
 
 def _add_file(mounts: dict[str, Json], kind: str, file: FileObject, target: str) -> None:

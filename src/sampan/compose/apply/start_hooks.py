@@ -11,6 +11,7 @@ from sampan.compose.apply.containers import ProjectContainers
 from sampan.compose.apply.hooks import Heard
 from sampan.compose.apply.injection import inject
 from sampan.compose.apply.logs import copy_logs, make_logs_query
+from sampan.compose.apply.mounts import is_sent
 from sampan.compose.apply.progress import Progress, name_container, report_step
 from sampan.compose.apply.references import resolve_references
 from sampan.compose.apply.translate import CreateInputs, make_create_body
@@ -42,11 +43,18 @@ class StartHooks(LightRecord, frozen=True):
             parts = (self.project.name, service.name, "pre_start", str(index))
             name = self.project.separator.join(parts)
             with report_step(self.progress, name_container(name), "Running", "Exited"):
-                container = self._create(name, hook, replicas[0].id)
+                container = self._create(name, self._add_sent_files(service, hook), replicas[0].id)
                 if status := self._await_end(container, replicas[0].id):
                     text = f"{service.name} pre_start[{index}] hook exited with status {status}"
                     raise DependencyFailed(append_last_lines(text, self.api, container))
                 self.api.remove_container(container, volumes=True)
+
+    def _add_sent_files(self, service: ComposeService, hook: ComposeService) -> ComposeService:
+        """Give a hook the service's newly sent files; the replica may still have the old ones."""
+        taken = {volume.target for volume in hook.volumes}
+        sent = [volume for volume in service.volumes if is_sent(self.project, volume)]
+        added = [volume for volume in sent if volume.target not in taken]
+        return replace(hook, volumes=(*hook.volumes, *added))
 
     def _create(self, name: str, hook: ComposeService, replica: str) -> str:
         """Create a hook's container in place of what an earlier attempt left; return its id."""

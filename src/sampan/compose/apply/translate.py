@@ -13,9 +13,9 @@ from sampan.compose.apply.limits import (
     translate_devices,
     translate_limits,
 )
-from sampan.compose.apply.mounts import Mounts, translate_mounts
+from sampan.compose.apply.mounts import Mounts, describe_sent_files, translate_mounts
 from sampan.compose.model.attributes import Healthcheck, Json, NetworkAttachment
-from sampan.compose.model.labels import REPLACE, make_container_labels
+from sampan.compose.model.labels import REPLACE, SENT_FILES, make_container_labels
 from sampan.compose.model.model import ComposeService, Project
 from sampan.compose.model.updates import make_update_labels
 from sampan.errors import InvalidArgument, Unsupported
@@ -94,6 +94,8 @@ def make_create_body(project: Project, service: ComposeService, around: CreateIn
         image=around.image,
     )
     labels.update(make_update_labels(project, service))
+    if sent := describe_sent_files(project, service):
+        labels[SENT_FILES] = sent
     if around.replaces:
         labels[REPLACE] = around.replaces
     body: Json = {

@@ -49,4 +49,8 @@ def hash_volume(volume: ComposeVolume) -> str:
 
 def _hash(record: ModelRecord) -> str:
     """Return the SHA-256 of the record's compact JSON form, in hex."""
-    return sha256(to_json(render_record(record), compact=True).encode()).hexdigest()
+    return hash_bytes(to_json(render_record(record), compact=True).encode())
+
+
+def hash_bytes(content: bytes) -> str:
+    return sha256(content).hexdigest()

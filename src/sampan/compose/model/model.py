@@ -41,6 +41,7 @@ from sampan.compose.model.attributes import (
     VolumeMount,
 )
 from sampan.compose.model.scalars import Bytes, Duration, Float32
+from sampan.lib.records import LightRecord
 from sampan.lib.records import LightRecord as BaseRecord
 
 
@@ -222,6 +223,13 @@ class Model(ModelRecord, frozen=True, kw_only=True):
     runtime_flags: tuple[str, ...] = ()
 
 
+class SentPath(LightRecord, frozen=True, kw_only=True):
+    """A path of the client that the engine gets as an image; `image` is its id, once sent."""
+
+    digest: str
+    image: str = ""
+
+
 class Project(BaseRecord, frozen=True, kw_only=True):
     name: str
     working_dir: Path
@@ -235,6 +243,8 @@ class Project(BaseRecord, frozen=True, kw_only=True):
     volumes: Mapping[str, ComposeVolume] = {}
     secrets: Mapping[str, FileObject] = {}
     configs: Mapping[str, FileObject] = {}
+    sent_paths: Mapping[str, SentPath] = {}  # by path; see plan/sending.py
+    sent_secrets: frozenset[str] = frozenset()  # the keys of those whose files became contents
     models: Mapping[str, Model] = {}
     extensions: Mapping[str, Any] = {}
     profiles: tuple[str, ...] = ()  # those that are on

@@ -1,4 +1,4 @@
-"""`up` and `create` as a whole: observe, images, plan, apply.
+"""`up` and `create` as a whole: observe, files, images, plan, apply.
 
 Images come first, in a plan of their own, because what they turn out to be decides over containers.
 A dry run does the same without applying: its plan of containers takes images as they are now.
@@ -27,6 +27,7 @@ from sampan.compose.plan.actions import ActionKind, PlanAction, ProjectPlan
 from sampan.compose.plan.images import ImageChoice, list_other_images, plan_images
 from sampan.compose.plan.observe import ObservedProject, observe, observe_images
 from sampan.compose.plan.plan import PlanOptions, plan_up
+from sampan.compose.plan.sending import observe_files
 from sampan.errors import SampanError
 from sampan.lib.features import DATA_ROLLBACK, ROLLING_UPDATES
 from sampan.lib.records import LightRecord, replace
@@ -109,24 +110,27 @@ class Convergence:
 
     def foresee(self) -> DryRun:
         """Plan the images and the rest without changing anything."""
-        observed = self._observe()
-        images = plan_images(self._project, observed.images, self._get_image_choice())
-        return DryRun(tuple(images), self._plan_up(observed))
+        project, observed = observe_files(self._api, self._project, self._observe())
+        images = plan_images(project, observed.images, self._get_image_choice())
+        return DryRun(tuple(images), self._plan_up(project, observed))
 
     def plan(self) -> tuple[Apply, ProjectPlan]:
         """Pull and build the images, then return the plan for the rest, with its runner."""
-        observed = self._observe()
+        project, observed = observe_files(self._api, self._project, self._observe())
+        if project.sent_paths:
+            from sampan.compose.apply.sent_files import send_files
+
+            project = send_files(self._api, project, self._progress)
         actions = plan_images(self._project, observed.images, self._get_image_choice())
         if actions:
             self._fetch_images(actions)
             known = observe_images(self._api, [action.name for action in actions])
             observed = replace(observed, images={**observed.images, **known})
-        apply = Apply(self._api, self._project, observed, self._progress, self._wanted.apply)
-        return apply, self._plan_up(observed)
+        apply = Apply(self._api, project, observed, self._progress, self._wanted.apply)
+        return apply, self._plan_up(project, observed)
 
-    def _plan_up(self, observed: ObservedProject) -> ProjectPlan:
+    def _plan_up(self, project: Project, observed: ObservedProject) -> ProjectPlan:
         """Plan, and warn of the data that a failed update couldn't set back."""
-        project = self._project
         plan = plan_up(project, observed, self._wanted.plan)
         self._require_features(plan)
         warnings = [
@@ -138,7 +142,7 @@ class Convergence:
                 one.container.id, read_snapshot(project, one.key)
             ).items()
         ]
-        return replace(plan, warnings=(*plan.warnings, *warnings))
+        return replace(plan, warnings=(*observed.warnings, *plan.warnings, *warnings))
 
     def _fetch_images(self, actions: Sequence[PlanAction]) -> None:
         """Pull the images side by side, then build those that are asked for or failed to pull."""

@@ -2,9 +2,14 @@
 
 from collections.abc import Sequence
 from contextlib import suppress
+from posixpath import normpath
 
+from sampan.compose.apply.injection import encode_content, is_unset, list_injected
+from sampan.compose.apply.mounts import describe_sent_files
 from sampan.compose.apply.references import hash_resolved_service, resolve_references
 from sampan.compose.apply.translate import name_image
+from sampan.compose.model.hashes import hash_bytes
+from sampan.compose.model.labels import SENT_FILES
 from sampan.compose.model.model import ComposeService, Project
 from sampan.compose.plan.actions import ActionKind, PlanAction, Subject
 from sampan.compose.plan.images import list_mounted_images
@@ -57,6 +62,8 @@ class ContainerComparison:
             or self._compare_networks(service, container)
             or self._compare_volumes(service, container)
             or self._compare_mounted_images(service, container)
+            or self._compare_sent_files(service, container)
+            or self._compare_copies(service, container)
         )
 
     def _compare_shared(self, service: ComposeService) -> str:
@@ -96,6 +103,27 @@ class ContainerComparison:
             wanted = self._observed.images.get(name)
             if present and wanted is not None and wanted.id not in present:
                 return f"image {name}, which it mounts, changed"
+        return ""
+
+    def _compare_sent_files(self, service: ComposeService, container: ObservedContainer) -> str:
+        """Return a reason to recreate if the files sent from the client differ, else ""."""
+        if not self._observed.knows_files:
+            return ""
+        if describe_sent_files(self._project, service) == container.labels.get(SENT_FILES, ""):
+            return ""
+        return "its files changed"
+
+    def _compare_copies(self, service: ComposeService, container: ObservedContainer) -> str:
+        """Return a reason to recreate if a copied secret or config is known to differ, else ""."""
+        copies = self._observed.copies.get(container.id, {})
+        for kind, file, reference, target in list_injected(self._project, service):
+            digest = copies.get(normpath(target))
+            if (
+                digest
+                and not is_unset(self._project, file)
+                and digest != hash_bytes(encode_content(file))
+            ):
+                return f"{kind} {reference.source} changed"
         return ""
 
     def _compare_networks(self, service: ComposeService, container: ObservedContainer) -> str:

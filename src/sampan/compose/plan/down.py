@@ -14,7 +14,7 @@ from sampan.compose.apply.lifecycle import ProjectContainerVerbs
 from sampan.compose.apply.parallel import UNLIMITED, gather
 from sampan.compose.apply.progress import StepReporter
 from sampan.compose.apply.translate import name_image
-from sampan.compose.model.labels import HOOK, ONEOFF, PROJECT, SERVICE
+from sampan.compose.model.labels import FILES_DIGEST, HOOK, ONEOFF, PROJECT, SERVICE
 from sampan.compose.model.model import Project
 from sampan.compose.plan.actions import ActionKind, PlanAction, ProjectPlan, Subject, collect_ids
 from sampan.compose.plan.from_labels import read_project_from_labels
@@ -95,7 +95,11 @@ def list_removable_images(
         image["RepoTags"][0]
         for image in built
         if image.get("RepoTags")
-        and (options.remove_orphans or image["Labels"].get(SERVICE) in project.services)
+        and (
+            options.remove_orphans
+            or image["Labels"].get(SERVICE) in project.services
+            or (FILES_DIGEST in image["Labels"] and not options.services)
+        )
     ]
     return sorted({_add_default_tag(name) for name in found})
 

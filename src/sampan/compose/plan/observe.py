@@ -84,6 +84,9 @@ class ObservedProject(LightRecord, frozen=True, kw_only=True):
     networks: Mapping[str, ObservedNetwork] = {}
     volumes: Mapping[str, ObservedVolume] = {}
     images: Mapping[str, ObservedImage] = {}
+    copies: Mapping[str, Mapping[str, str]] = {}  # digests of injected files, by container and path
+    knows_files: bool = False  # the engine has said which paths it lacks
+    warnings: tuple[str, ...] = ()  # about files that aren't sent
 
     def of_service(self, service: str) -> list[ObservedContainer]:
         """Return a service's containers without one-off ones, lowest number first."""

@@ -1,14 +1,15 @@
-"""Files of containers: archive (`docker cp`), changes (`diff`), export, commit."""
+"""Files of containers: archive (`docker cp`), changes (`diff`), export, commit, and their facts."""
 
 from aiohttp import web
 
 from sampan.engine.containers.io.archive import Archives
 from sampan.engine.containers.io.changes import Changes, CommitRequest
+from sampan.engine.project_files import FileFacts, describe_files
 from sampan.errors import InvalidArgument
 from sampan.server import streams
 from sampan.server.call import EngineCall
 from sampan.server.outlet import SocketOutlet
-from sampan.server.routes import EngineRoute
+from sampan.server.routes import EngineRoute, answer
 from sampan.wire.containers import ContainerConfig
 
 TAR = "application/x-tar"
@@ -28,7 +29,11 @@ class ContainerFilesRouter:
             EngineRoute("GET", "/containers/{id}/changes", self.list_changes),
             EngineRoute("GET", "/containers/{id}/export", self.export),
             EngineRoute("POST", "/commit", self.commit),
+            answer("GET /sampan/files", self.describe),
         ]
+
+    async def describe(self, call: EngineCall) -> FileFacts:
+        return await describe_files(self._archives, call.texts("path"), call.texts("container"))
 
     async def stat(self, call: EngineCall) -> web.Response:
         facts = await self._archives.stat(call.params["id"], _read_path(call))

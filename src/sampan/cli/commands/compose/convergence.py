@@ -162,7 +162,7 @@ def plan_jobs(
             else:
                 context.warn(f'job "{key}" is no longer in the file: --remove-orphans removes it')
         for job in scheduled:
-            jobs.schedule(project, job, apply.containers.names(), display)
+            jobs.schedule(apply.project, job, apply.containers.names(), display)
 
     return schedule
 

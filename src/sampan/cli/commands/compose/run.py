@@ -137,12 +137,12 @@ class OneOffRun:
             links=apply.containers.names(),
             aliases=self._choices.use_aliases,
         )
-        body = make_oneoff_body(self._project, service, self._choices, around)
+        body = make_oneoff_body(apply.project, service, self._choices, around)
         answer = self._context.api.create_container(name, service.platform, body)
         for warning in answer.get("Warnings") or ():
             self._context.warn(warning)
         container = str(answer["Id"])
-        inject(self._context.api, self._project, service, container)
+        inject(self._context.api, apply.project, service, container)
         return container
 
     def start(self, container: str) -> None:

@@ -1,0 +1,123 @@
+"""Sends the files that plan/sending.py has chosen, and returns the project that uses them.
+
+Each mounted path becomes an image `PROJECT-files:TAG` with the one entry `content`. So the history,
+prunes and backups keep these files as they keep any image. The image has the digest of the files as
+a label, and is sent only when that differs. Times don't count in the digest, but are sent: web
+servers tell by them whether browsers' copies are old. Secrets never go into images.
+"""
+
+import hashlib
+import os
+import re
+import stat
+import tarfile
+import tempfile
+from collections.abc import Collection, Iterator
+from contextlib import contextmanager
+from functools import partial
+from pathlib import Path
+
+from sampan.compose.api import EngineApi
+from sampan.compose.apply.mounts import SENT_ENTRY
+from sampan.compose.apply.parallel import gather
+from sampan.compose.apply.progress import Progress, report_step
+from sampan.compose.model.labels import FILES_DIGEST, PROJECT
+from sampan.compose.model.model import Project, SentPath
+from sampan.errors import InvalidArgument
+from sampan.lib.records import replace
+
+_PIECE_BYTES = 1 << 18
+_KEPT_MODE = 0o755  # checkouts differ in the other bits
+
+
+def read_files(project: Project, mounted: Collection[str], copied: Collection[str]) -> Project:
+    """Return the project with the secrets' contents, and the digests of the mounted paths."""
+    secrets = dict(project.secrets)
+    keys = set()
+    for key, secret in project.secrets.items():
+        if secret.file in copied:
+            with _naming_failure(secret.file):
+                content = Path(secret.file).read_bytes().decode("utf-8", "surrogateescape")
+            secrets[key] = replace(secret, file="", content=content)
+            keys.add(key)
+    sent = {path: SentPath(digest=_hash_tree(path)) for path in mounted}
+    return replace(project, secrets=secrets, sent_secrets=frozenset(keys), sent_paths=sent)
+
+
+def send_files(api: EngineApi, project: Project, progress: Progress) -> Project:
+    """Give the engine the images that it lacks; return the project with their ids."""
+    paths = list(project.sent_paths)
+    sent = gather([partial(_send, api, project, path, progress) for path in paths])
+    return replace(project, sent_paths=dict(zip(paths, sent, strict=True)))
+
+
+def _send(api: EngineApi, project: Project, path: str, progress: Progress) -> SentPath:
+    digest = project.sent_paths[path].digest
+    shown = os.path.relpath(path, project.working_dir)
+    name = _name_image(project, shown)
+    known = api.find_image(name)
+    if known and (known["Config"].get("Labels") or {}).get(FILES_DIGEST) == digest:
+        return SentPath(digest=digest, image=known["Id"])
+    with (
+        report_step(progress, f"Files {shown}", "Sending", "Sent"),
+        tempfile.TemporaryFile() as archive,
+    ):
+        with (
+            _naming_failure(path),
+            tarfile.open(fileobj=archive, mode="w:gz", compresslevel=1) as tar,
+        ):
+            for entry, place, _ in _walk(Path(path).resolve(), SENT_ENTRY):
+                tar.add(place, entry, recursive=False, filter=_make_neutral)
+        archive.seek(0)
+        pieces = iter(partial(archive.read, _PIECE_BYTES), b"")
+        image = api.import_image(name, pieces, {PROJECT: project.name, FILES_DIGEST: digest})
+    return SentPath(digest=digest, image=image)
+
+
+def _name_image(project: Project, relative: str) -> str:
+    repository = re.sub(r"[^a-z0-9]+", "-", f"{project.name}-files")
+    words = re.sub(r"[^A-Za-z0-9.]+", "-", relative)[-60:].strip(".-") or "project"
+    return f"{repository}:{words}-{hashlib.sha256(os.fsencode(relative)).hexdigest()[:6]}"
+
+
+def _walk(place: Path, entry: str) -> Iterator[tuple[str, Path, int]]:
+    """Yield the entry's name, place and mode for each folder, file and link, in a fixed order."""
+    mode = place.lstat().st_mode
+    if stat.S_ISDIR(mode) or stat.S_ISREG(mode) or stat.S_ISLNK(mode):
+        yield entry, place, mode
+    if stat.S_ISDIR(mode):
+        for child in sorted(place.iterdir()):
+            yield from _walk(child, f"{entry}/{child.name}")
+
+
+def _hash_tree(path: str) -> str:
+    """Return a digest of the names, permissions and contents at a path."""
+    total = hashlib.sha256()
+    with _naming_failure(path):
+        for entry, place, mode in _walk(Path(path).resolve(), SENT_ENTRY):
+            content = ""
+            if stat.S_ISLNK(mode):
+                content = str(place.readlink())
+            elif stat.S_ISREG(mode):
+                with place.open("rb") as file:
+                    content = hashlib.file_digest(file, "sha256").hexdigest()
+            total.update(
+                os.fsencode(f"{entry}\0{stat.S_IFMT(mode) | mode & _KEPT_MODE}\0{content}\0")
+            )
+    return total.hexdigest()
+
+
+def _make_neutral(info: tarfile.TarInfo) -> tarfile.TarInfo:
+    """Give an entry to root: this machine's accounts mean nothing on the other."""
+    info.uid = info.gid = 0
+    info.uname = info.gname = ""
+    info.mode &= _KEPT_MODE
+    return info
+
+
+@contextmanager
+def _naming_failure(path: str) -> Iterator[None]:
+    try:
+        yield
+    except OSError as error:
+        raise InvalidArgument(f"can't send {error.filename or path}: {error.strerror}") from error

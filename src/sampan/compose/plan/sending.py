@@ -1,0 +1,209 @@
+"""Decides which of the client's files go to an engine on another machine. Changes nothing.
+
+Only a path that exists here and is absent there is considered; any other keeps its meaning.
+
+    a secret's file                        copied into the container
+    a config's file                        sent as an image, which is mounted
+    a read-only mount in the project       the same, unless it is a folder that something writes to
+    a writable file in the project         refused: it would become an empty folder
+    other files, folders with content      a warning
+"""
+
+import os
+from collections.abc import Collection, Iterable, Iterator
+from pathlib import Path
+
+from sampan.compose.api import EngineApi
+from sampan.compose.apply.mounts import BIND, get_config_target, get_secret_target
+from sampan.compose.model.labels import SENT_FILES
+from sampan.compose.model.model import ComposeService, Project
+from sampan.compose.plan.observe import ObservedContainer, ObservedProject
+from sampan.errors import InvalidArgument, Unsupported
+from sampan.lib.jsontext import decode
+from sampan.lib.records import LightRecord, replace
+
+SECRET, CONFIG, READ_ONLY, WRITABLE = "secret", "config", "read-only", "writable"
+_LACKING = "the engine's machine lacks"
+
+
+class PathUse(LightRecord, frozen=True):
+    """One use of a host path by a service."""
+
+    kind: str
+    source: str
+    target: str
+
+
+class Sending(LightRecord, frozen=True, kw_only=True):
+    """The paths that travel as images, those of secrets that are copied, and the warnings."""
+
+    mounted: frozenset[str] = frozenset()
+    copied: frozenset[str] = frozenset()
+    warnings: tuple[str, ...] = ()
+
+
+def list_path_uses(project: Project, service: ComposeService) -> Iterator[PathUse]:
+    for volume in service.volumes:
+        if volume.type == BIND:
+            yield PathUse(READ_ONLY if volume.read_only else WRITABLE, volume.source, volume.target)
+    for reference in service.secrets:
+        if file := project.secrets[reference.source].file:
+            yield PathUse(SECRET, file, get_secret_target(reference))
+    for reference in service.configs:
+        if file := project.configs[reference.source].file:
+            yield PathUse(CONFIG, file, get_config_target(reference))
+
+
+def list_host_paths(project: Project) -> list[str]:
+    """Return the paths that the project's services mount, or take secrets and configs from."""
+    paths: set[str] = set()
+    for service in project.services.values():
+        paths.update(use.source for use in list_path_uses(project, service))
+    return sorted(paths)
+
+
+def observe_files(
+    api: EngineApi, project: Project, observed: ObservedProject
+) -> tuple[Project, ObservedProject]:
+    """Ask the engine about the project's files; return both with what is to be sent and compared.
+
+    Raises as `plan_sending` does.
+    """
+    paths = list_host_paths(project)
+    holders = [
+        container.id
+        for container in observed.containers
+        if (service := project.services.get(container.service))
+        and (service.secrets or service.configs)
+    ]
+    facts = api.describe_files(paths, holders) if paths or holders else None
+    if facts is None:
+        return project, replace(observed, warnings=_warn_of_older_engine(api, project, paths))
+    sending = plan_sending(project, facts["Absent"], observed.containers)
+    if sending.mounted or sending.copied:
+        from sampan.compose.apply.sent_files import read_files  # slow to load
+
+        project = read_files(project, sending.mounted, sending.copied)
+    observed = replace(
+        observed, copies=facts["Copies"], knows_files=True, warnings=sending.warnings
+    )
+    return project, observed
+
+
+def _warn_of_older_engine(
+    api: EngineApi, project: Project, paths: Iterable[str]
+) -> tuple[str, ...]:
+    """Return a warning if a remote engine can't say whether it has the project's files."""
+    own = [path for path in paths if Path(path).is_relative_to(project.working_dir)]
+    if api.client.endpoint.path or not any(map(has_content, own)):
+        return ()
+    return (f"this engine takes no files: its machine needs its own copy of {project.working_dir}",)
+
+
+def plan_sending(
+    project: Project, absent: Collection[str], containers: Iterable[ObservedContainer]
+) -> Sending:
+    """Decide about the paths that are `absent` there. Raises InvalidArgument, Unsupported."""
+    _refuse_lost_files(project, absent, containers)
+    mounted = set()
+    copied = set()
+    warnings = []
+    for service in project.services.values():
+        for use in list_path_uses(project, service):
+            if use.source not in absent or not has_content(use.source):
+                continue
+            if use.kind == SECRET:
+                _check_secret(service, use)
+                copied.add(use.source)
+            elif obstacle := _find_obstacle(project, service, use):
+                warnings.append(
+                    f"{use.source} isn't sent, and is an empty folder there: {obstacle}"
+                )
+            else:
+                mounted.add(use.source)
+    return Sending(
+        mounted=frozenset(mounted),
+        copied=frozenset(copied),
+        warnings=tuple(dict.fromkeys(warnings)),
+    )
+
+
+def has_content(path: str) -> bool:
+    """Return whether a path of this machine is a regular file, or a folder with entries."""
+    try:
+        with os.scandir(path) as entries:
+            return next(entries, None) is not None
+    except FileNotFoundError:
+        return False
+    except NotADirectoryError:
+        return Path(path).is_file()
+    except PermissionError:  # the attempt to send it says so
+        return True
+
+
+def _find_obstacle(project: Project, service: ComposeService, use: PathUse) -> str:
+    """Return why a mount can't travel, or "". Raises InvalidArgument for a writable file."""
+    path = Path(use.source)
+    if use.kind == CONFIG:
+        return ""
+    if not path.is_relative_to(project.working_dir):
+        return "it lies outside the project's folder"
+    if use.kind == WRITABLE and not path.is_dir():
+        raise InvalidArgument(
+            f'service "{service.name}": {_LACKING} {path}, and a writable file is never sent',
+            hint="add :ro to the mount to have it sent, or put the file on that machine",
+        )
+    if use.kind == WRITABLE:
+        return "a writable folder is data; add :ro to have it sent"
+    if path.is_dir() and (writer := _find_writer(project, path)):
+        return f"it is data, as service {writer} may write to it"
+    return ""
+
+
+def _find_writer(project: Project, folder: Path) -> str:
+    """Return a service with a writable mount of the folder, in it or above it in the project."""
+    for service in project.all_services().values():
+        for volume in service.volumes:
+            source = Path(volume.source)
+            if volume.type != BIND or volume.read_only:
+                continue
+            is_above = folder.is_relative_to(source) and source.is_relative_to(project.working_dir)
+            if is_above or source.is_relative_to(folder):
+                return service.name
+    return ""
+
+
+def _check_secret(service: ComposeService, use: PathUse) -> None:
+    """Refuse a secret that can't be copied into the service's containers."""
+    in_memory = [text.partition(":")[0] for text in service.tmpfs]
+    in_memory += [volume.target for volume in service.volumes if volume.type == "tmpfs"]
+    obstacles = {
+        "a folder can't be copied": Path(use.source).is_dir(),
+        "a read-only container can't take a copy": service.read_only,
+        "a scheduled job can't take a copy": bool(service.schedule),
+        "a tmpfs would hide a copy": any(map(Path(use.target).is_relative_to, in_memory)),
+    }
+    for obstacle, holds in obstacles.items():
+        if holds:
+            raise Unsupported(
+                f'service "{service.name}": {_LACKING} the secret {use.source}, and {obstacle}',
+                hint="put it on that machine, and name its path there",
+            )
+
+
+def _refuse_lost_files(
+    project: Project, absent: Collection[str], containers: Iterable[ObservedContainer]
+) -> None:
+    """Refuse to put an empty folder in the place of a file that an earlier `up` has sent."""
+    for container in containers:
+        service = project.services.get(container.service)
+        if service is None or container.oneoff:
+            continue
+        sent = decode(container.labels.get(SENT_FILES, "{}"))
+        for use in list_path_uses(project, service):
+            if use.target in sent and use.source in absent and not Path(use.source).exists():
+                raise InvalidArgument(
+                    f'service "{service.name}": {use.source} is neither on this machine nor on '
+                    f"the engine's, but {container.name} has got it as {use.target}",
+                    hint="bring it back, or take it out of the Compose file",
+                )

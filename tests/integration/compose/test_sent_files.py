@@ -1,0 +1,117 @@
+"""The files of a project travel to an engine whose machine lacks them; changed secrets count."""
+
+import json
+
+import pytest
+
+from integration.compose.remote import open_laptop
+
+WEB = {"image": "busybox", "command": "sleep 300", "stop_signal": "KILL"}
+READ = "cat /etc/app.conf /site/a/page /settings /run/secrets/key"
+HOOK = {"command": ["cp", "/etc/app.conf", "/seen/by-hook"]}
+
+
+@pytest.fixture
+def laptop(engine, tmp_path):
+    with open_laptop(engine, tmp_path) as found:
+        yield found
+        found.sampan("compose", "-p", "shop", "down", "-v", "--rmi", "local", "--remove-orphans")
+        assert "shop-files" not in found.sampan("images").stdout
+
+
+def define(laptop, **keys):
+    files = {"secrets": {"key": {"file": "key"}}, "configs": {"settings": {"file": "settings"}}}
+    project = {"services": {"web": WEB | keys}, "volumes": {"seen": {}}, **files}
+    laptop.write("compose.yaml", json.dumps(project))
+
+
+def write_all(laptop, text):
+    for name in ("app.conf", "site/a/page", "settings", "key"):
+        laptop.write(name, text)
+
+
+def define_all(laptop, **keys):
+    volumes = ["./app.conf:/etc/app.conf:ro", "./site:/site:ro", "seen:/seen"]
+    define(laptop, volumes=volumes, secrets=["key"], configs=["settings"], **keys)
+    write_all(laptop, "1")
+
+
+def read(laptop, script=READ):
+    return laptop.sampan("exec", "shop-web-1", "sh", "-c", script).stdout
+
+
+def test_files_travel_and_a_rollback_brings_the_old_ones_back(laptop):
+    define_all(laptop, pre_start=[HOOK], **{"x-sampan": {"update": {"monitor": "0s"}}})
+    (laptop.path / "app.conf").mkdir(parents=True)  # as an earlier deploy has left it
+    laptop.sampan("compose", "up", "-d")
+    assert read(laptop) == "1111"
+    write_all(laptop, "1")
+    assert "Sending" not in laptop.sampan("compose", "up", "-d").stderr
+    laptop.sampan("compose", "--dry-run", "up", "-d")
+
+    laptop.write("key", "2")
+    assert "secret key changed" in laptop.sampan("compose", "--dry-run", "up", status=2).stdout
+    write_all(laptop, "2")
+    assert "its files changed" in laptop.sampan("compose", "--dry-run", "up", status=2).stdout
+    laptop.sampan("compose", "up", "-d")
+    assert read(laptop, f"{READ} /seen/by-hook") == "22222"
+    laptop.sampan("image", "prune", "-f")
+    laptop.sampan("compose", "rollback")
+    assert read(laptop) == "1111"
+    assert [path.name for path in laptop.path.iterdir()] == ["app.conf"]
+
+    (laptop.folder / "app.conf").unlink()
+    assert "neither on this machine" in laptop.sampan("compose", "up", "-d", status=1).stderr
+
+
+def test_create_and_run_send_files_through_a_mounted_socket(engine, laptop):
+    laptop.environment["DOCKER_HOST"] = engine.host
+    define_all(laptop, user="1000")
+    (laptop.folder / "key").write_bytes(b"\xff")
+    laptop.sampan("compose", "create")
+    laptop.sampan("compose", "start")
+    assert read(laptop, f"{READ} | od -An -tx1").split() == ["31", "31", "31", "ff"]
+    write_all(laptop, "2")
+    assert laptop.sampan("compose", "run", "--rm", "web", *READ.split()).stdout == "2222"
+
+
+def test_a_path_that_the_server_has_keeps_its_meaning(engine, laptop):
+    laptop.environment["DOCKER_HOST"] = engine.host
+    define_all(laptop)
+    laptop.sampan("compose", "up", "-d")
+    laptop.path.mkdir()
+    for name in ("app.conf", "key"):
+        (laptop.path / name).write_text("s")
+    laptop.sampan("compose", "up", "-d")
+    assert read(laptop) == "s11s"
+
+
+def test_what_is_writable_never_travels(engine, laptop):
+    laptop.environment["DOCKER_HOST"] = engine.host
+    write_all(laptop, "1")
+    define(laptop, volumes=["./app.conf:/etc/app.conf"])
+    assert "add :ro" in laptop.sampan("compose", "up", "-d", status=1).stderr
+    define(laptop, secrets=["key"], read_only=True)
+    assert "read-only container" in laptop.sampan("compose", "up", "-d", status=1).stderr
+    assert "shop" not in laptop.sampan("network", "ls").stdout
+    define(laptop, volumes=["./site:/site", "./site/a:/shown:ro"])
+    warnings = laptop.sampan("compose", "up", "-d").stderr
+    assert "a writable folder is data" in warnings
+    assert "service web may write to it" in warnings
+    assert read(laptop, "find /site /shown -type f") == ""
+
+
+def test_a_changed_secret_or_inline_config_is_applied(project):
+    files = "secrets: {pw: {environment: PW}}\nconfigs: {conf: {content: '${CONF:-a}'}}"
+    project.define(files, web="secrets: [pw], configs: [conf]")
+
+    def apply(**variables):
+        project.run("up", "-d", **variables)
+        return project.run("exec", "-T", "web", "cat", "/run/secrets/pw", "/conf").stdout
+
+    assert apply(PW="first") == "firsta"
+    assert apply(PW="second") == "seconda"
+    assert apply(PW="second", CONF="b") == "secondb"
+    before = project.ids()
+    assert apply(CONF="b") == "secondb"  # without the variable nothing is known to differ
+    assert project.ids() == before
