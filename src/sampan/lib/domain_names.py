@@ -20,13 +20,21 @@ def parse_domains(text: str) -> dict[str, int]:
     for entry in filter(None, map(str.strip, text.lower().split(","))):
         if not (parts := _ENTRY.fullmatch(entry)):
             raise ValueError(entry)
-        name, port = _encode(parts[1]), int(parts[2] or 0)
-        is_port_valid = 0 < port <= _MOST_PORT or not parts[2]
-        if not (_NAME.fullmatch(name) and len(name) <= _LONGEST and is_port_valid):
+        name = tidy_name(parts[1])
+        port = int(parts[2] or 0)
+        if parts[2] and not 0 < port <= _MOST_PORT:
             raise ValueError(entry)
         if found.setdefault(name, port) != port:
             raise ValueError(entry)
     return found
+
+
+def tidy_name(text: str) -> str:
+    """Return a host name in lower case and in ASCII. Raises ValueError."""
+    name = _encode(text.strip().lower().removesuffix("."))
+    if not _NAME.fullmatch(name) or len(name) > _LONGEST:
+        raise ValueError(text)
+    return name
 
 
 def _encode(name: str) -> str:

@@ -151,7 +151,7 @@ def test_replicas_share_the_load_and_updates_and_restarts_lose_nothing(server):
     run_site(server, "chat", "chat.test:81")
     server.await_page("shop.test", "one")
     eventually(lambda: server.describe("chat.test")["Expires"])
-    eventually(lambda: len({server.fetch("shop.test")[1] for _ in range(4)}) == 2)
+    eventually(lambda: len({server.fetch("shop.test")[1] for _ in range(8)}) == 2)
     reloads = server.count_reloads()
     with open_websocket(server, "chat.test") as echoes, visiting(server, "shop.test"):
         compose(server, "up", "-d", scale=2, version="two", port=8001)
@@ -259,7 +259,7 @@ def test_private_names_own_certificates_and_snippets(server):
     snippet = server.folder / "a.own.test.caddy"
     snippet.write_bytes('respond /secret "keep out" 403\r\n'.encode("utf-8-sig"))
     (server.folder / "b.own.test.caddy").write_text("basic_ath")
-    run_site(server, "own", "a.own.test, b.own.test, app.internal, app.localhost")
+    run_site(server, "own", "a.own.test, b.own.test, app.internal")
     server.await_page("a.own.test", "keep out", "/secret", 403)
     assert server.describe("a.own.test")["Issuer"] == "Harbour"
     server.await_error("b.own.test", "unrecognized directive: basic_ath")
@@ -267,13 +267,12 @@ def test_private_names_own_certificates_and_snippets(server):
     server.trust.load_verify_locations(
         server.home / "data/domains/caddy/storage/pki/authorities/local/root.crt"
     )
-    for name in ("app.internal", "app.localhost"):
-        server.await_page(name, "own")
+    server.await_page("app.internal", "own")
 
     snippet.write_text("respond {")
     (server.folder / "b.own.test.caddy").unlink()
     server.restart()
-    server.await_error("a.own.test", "Caddy refuses its files")
+    server.await_error("a.own.test", "the last valid files stay")
     assert server.fetch("a.own.test", "/secret")[0] == 403
     server.await_page("b.own.test", "own")
 

@@ -7,6 +7,7 @@ from sampan.daemon.core import Core
 from sampan.engine.domains.settings import parse_settings
 from sampan.engine.domains.targets import list_domains
 from sampan.engine.events import EngineEvent
+from sampan.engine.findings import ProblemFinding, ProblemWatch
 from sampan.lib.labels import DOMAIN, read_labels
 from sampan.server.routes import EngineRoute, answer
 
@@ -14,6 +15,7 @@ if TYPE_CHECKING:
     from sampan.engine.domains.service import Domains, DomainView
 
 _CHANGES = frozenset({"create", "start", "destroy"})
+_OF_REPLICAS = ("die", "stop", "pause", "unpause", "health_status", *_CHANGES)
 
 
 class DomainWiring:
@@ -23,6 +25,7 @@ class DomainWiring:
         self._domains: Domains | None = None
         self.reconfigure(core.config)
         core.events.observers.append(self._observe)
+        core.events.watches.append(ProblemWatch("domains' files", self._find_strays))
         if any(map(list_domains, core.containers.list_all())) or self._has_served():
             self._load()
 
@@ -43,17 +46,29 @@ class DomainWiring:
     async def describe(self) -> "list[DomainView]":
         return await self._domains.describe() if self._domains else []
 
+    async def _find_strays(self) -> list[ProblemFinding]:
+        return await self._domains.find_strays() if self._domains else []
+
     def _observe(self, event: EngineEvent) -> None:
-        if event.action in _CHANGES and DOMAIN in read_labels(event.attributes):
-            self._load().wake()
+        if event.action.startswith(_OF_REPLICAS) and DOMAIN in read_labels(event.attributes):
+            domains = self._load()
+            domains.dispatch.wake()
+            if event.action in _CHANGES:
+                domains.wake()
 
     def _load(self) -> "Domains":
         if self._domains is None:
+            from sampan.engine.domains.dispatch import Dispatch
             from sampan.engine.domains.proxy import DomainProxy
             from sampan.engine.domains.service import Domains
 
             proxy = DomainProxy(self._folder)
-            self._domains = Domains(**self._core.shared, proxy=proxy, settings=self._settings)
-            self._domains.wake()
+            shared = self._core.shared
+            dispatch = Dispatch(**shared, folder=proxy.caddy.folder)
+            self._domains = Domains(
+                **shared, proxy=proxy, dispatch=dispatch, settings=self._settings
+            )
+            self._core.live.stop_observers.append(dispatch.withdraw)
+            self._core.background.spawn(dispatch.keep(), what="ways of domains")
             self._core.background.spawn(self._domains.keep(), what="domains")
         return self._domains

@@ -2,6 +2,7 @@
 
     <data-root>/domains/caddy/    its working directory, by which the next daemon finds it
         Caddyfile  own/           written by the engine
+        ways/  waiting.sock       the replicas (ways.py), and where requests wait (dispatch.py)
         storage/                  Caddy's: certificates, accounts and its own authority
         run/                      Caddy's: its admin socket and its logs
 
@@ -18,8 +19,9 @@ import subprocess
 from contextlib import suppress
 from pathlib import Path
 
-from sampan.engine.domains.sites import ADMIN, HOME, STORAGE
+from sampan.engine.domains.caddyfile import ADMIN, HOME, STORAGE, CaddyProgram
 from sampan.engine.domains.targets import WEB_PORTS
+from sampan.engine.domains.ways import make_open_folder
 from sampan.errors import Unavailable
 from sampan.lib import needs
 from sampan.lib.atomicfile import write_atomic
@@ -30,13 +32,13 @@ from sampan.network.ports.portmap import PortTaken, bind_port, find_listener
 log = logging.getLogger(__name__)
 
 NOBODY = 65534
+CANDIDATE = "candidate"  # the file that Caddy validates
 _AS_NOBODY = (
     *(f"--reuid={NOBODY}", f"--regid={NOBODY}", "--clear-groups", "--no-new-privs"),
     *("--inh-caps=-all,+net_bind_service", "--ambient-caps=+net_bind_service"),
 )
 _PASSED_ON = ("PATH", "HTTPS_PROXY", "https_proxy", "NO_PROXY", "no_proxy", "SSL_CERT_FILE")
 _COMMAND_S, _END_S = 60, 3
-_KEEPS_STREAMS_SINCE = (2, 7)
 # A reload closes listeners; without this the kernel resets the connections that wait at them.
 _MOVES_WAITING = Path("/proc/sys/net/ipv4/tcp_migrate_req")
 _PACKAGED_FILE = Path("/etc/caddy/Caddyfile")
@@ -62,23 +64,19 @@ class Caddy:
                         return int(process.name)
         return 0
 
-    def inspect_program(self) -> tuple[str, bool]:
-        """Return a text that changes with an upgrade of Caddy, and whether this version can keep
-        WebSockets open through a reload. Raises Unavailable.
-        """
+    def inspect_program(self) -> CaddyProgram:
+        """Return the installed Caddy's version. Raises Unavailable."""
         program = _get_program(needs.CADDY)
         key = f"{program} {Path(program).stat().st_mtime_ns}"
         if key not in self._versions:
             found = re.match(r"v?(\d+)\.(\d+)", self._run("version"))
             self._versions[key] = (int(found[1]), int(found[2])) if found else (0,)
-        return key, self._versions[key] >= _KEEPS_STREAMS_SINCE
+        return CaddyProgram(key, self._versions[key])
 
     def prepare(self) -> None:
         """Make the folders, and give Caddy its files: a restore may have brought them."""
-        self.folder.parent.mkdir(mode=0o700, exist_ok=True)
-        self.folder.parent.chmod(0o700)
-        (self.folder / "own").mkdir(parents=True, exist_ok=True)
-        self.folder.chmod(0o755)
+        make_folder(self.folder)
+        make_open_folder(self.folder / "own")
         for name in (STORAGE, "run"):
             (self.folder / name).mkdir(mode=0o700, exist_ok=True)
             for _, _, files, held in os.fwalk(self.folder / name):  # follows no link
@@ -88,7 +86,7 @@ class Caddy:
 
     def validate(self, text: str) -> None:
         """Raise CaddyRefused if Caddy wouldn't take this configuration."""
-        self._run("validate", *self._write("candidate", text))
+        self._run("validate", *self._write(CANDIDATE, text))
 
     def start(self, text: str) -> None:
         """Start Caddy, and wait until it serves. Raises Unavailable."""
@@ -148,6 +146,13 @@ class Caddy:
         if status:
             raise CaddyRefused(_find_reason(said) or f"caddy {verb} ended with status {status}")
         return said
+
+
+def make_folder(folder: Path) -> None:
+    """Make Caddy's folder, which nobody else but root can reach."""
+    folder.parent.mkdir(mode=0o700, exist_ok=True)
+    folder.parent.chmod(0o700)
+    make_open_folder(folder)
 
 
 def _find_reason(output: str) -> str:

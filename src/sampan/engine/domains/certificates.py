@@ -13,8 +13,9 @@ import msgspec
 from cryptography import x509
 from msgspec import Struct
 
+from sampan.engine.domains.caddyfile import CERTIFICATE_LOG, STORAGE
 from sampan.engine.domains.settings import DomainSettings
-from sampan.engine.domains.sites import CERTIFICATE_LOG, STORAGE, DomainSite
+from sampan.engine.domains.sites import DomainSite
 from sampan.linux.beneath import open_regular_beneath
 
 _MOST_BYTES = 1 << 20

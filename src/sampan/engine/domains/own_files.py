@@ -1,7 +1,10 @@
 """Read the administrator's files for domains, from the folder that the settings name.
 
-    NAME.caddy           directives for the site of this name
+    NAME.caddy           directives for the site of this name, in any spelling of the name
     ANY.crt, ANY.key     a certificate chain and its key, for all the names that it covers
+
+A snippet may be a guard. So a file that seems meant for a site, but doesn't count, closes that
+site, and any other file without a use is reported.
 
 Caddy can't read root's files, so it gets copies. A copy is named by its content: a renewed file
 changes the Caddyfile, and so causes a reload. All methods block.
@@ -9,6 +12,7 @@ changes the Caddyfile, and so causes a reload. All methods block.
 
 import hashlib
 from collections.abc import Collection
+from contextlib import suppress
 from pathlib import Path
 
 from cryptography import x509
@@ -16,39 +20,104 @@ from cryptography import x509
 from sampan.engine.domains.sites import SiteFiles
 from sampan.errors import InvalidArgument
 from sampan.lib.atomicfile import write_atomic
+from sampan.lib.domain_names import tidy_name
 from sampan.lib.text.textfile import NotText, decode_text
+
+_SNIPPET = ".caddy"
+_CHAIN = ".crt"
+_KEY = ".key"
+_OF_CERTIFICATES = (_CHAIN, _KEY, ".pem", ".csr", ".cer")
+_PUT_ASIDE = ("~", "#", ".bak", ".old", ".orig", ".off", ".disabled")
+
+
+class UnusableSnippet(InvalidArgument):
+    """The administrator has written a snippet for a site, but it can't be told or read."""
 
 
 class OwnFiles:
-    """One look at the folder. `faults` names the certificates that can't be read."""
+    """One look at the folder."""
 
     def __init__(self, folder: Path, caddy_folder: Path) -> None:
-        self._folder, self._caddy_folder = folder, caddy_folder
-        self._covering: dict[str, Path] = {}  # by name or wildcard
-        self.faults: dict[Path, str] = {}
-        found = []
-        for path in sorted(folder.glob("*.crt")):
-            try:
-                leaf = x509.load_pem_x509_certificate(_read_text(path).encode())
-                names = leaf.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
-            except (InvalidArgument, ValueError, x509.ExtensionNotFound):
-                self.faults[path] = f"{path} is no PEM certificate with names"
-            else:
-                found.append((leaf.not_valid_after_utc, path, names))
-        for _, path, names in sorted(found, key=lambda each: each[0]):  # the latest wins
-            for name in names.get_values_for_type(x509.DNSName):
-                self._covering[name.lower()] = path
+        self._folder = folder
+        self._caddy_folder = caddy_folder
+        self._paths: list[Path] = []
+        self._folder_fault = ""
+        self._is_missing = False
+        try:
+            self._paths = sorted(filter(_is_in_use, folder.iterdir()))
+        except FileNotFoundError:
+            self._is_missing = True
+        except OSError as error:
+            self._folder_fault = _explain(folder, error)
+        self._covered: dict[Path, list[str]] = {}  # a chain's names and wildcards; the latest last
+        chains = {path: _load_leaf(path) for path in self._list_ending(_CHAIN)}
+        readable = {path: leaf for path, leaf in chains.items() if leaf}
+        for path in sorted(readable, key=lambda path: readable[path].not_valid_after_utc):
+            self._covered[path] = _list_names(readable[path])
 
-    def read(self, name: str) -> SiteFiles:
-        """Return a site's files, and copy its certificate for Caddy. Raises InvalidArgument."""
-        snippet = self._folder / f"{name}.caddy"
-        chain = self._covering.get(name) or self._covering.get(f"*.{name.partition('.')[2]}")
-        if not chain and (fault := self.faults.get(self._folder / f"{name}.crt")):
-            raise InvalidArgument(fault)
-        return SiteFiles(
-            _read_text(snippet) if snippet.is_symlink() or snippet.exists() else "",
-            self.copy(chain, chain.with_suffix(".key")) if chain else "",
-        )
+    def read(self, name: str, containers: Collection[str], last: SiteFiles | None) -> SiteFiles:
+        """Return the files of a site whose containers have these names, and copy its certificate.
+
+        Raises UnusableSnippet, and InvalidArgument for a certificate.
+        """
+        if self._is_missing and last and last.snippet:  # its disk may not be mounted
+            raise UnusableSnippet(f"{self._folder} is gone: restore it, or make it anew")
+        source = self._find_snippet(name, containers)
+        try:
+            snippet = _read_text(source) if source else ""
+            chain = self._find_chain(name)
+            copy = self.copy(chain, self._find_key(chain)) if chain else ""
+        except InvalidArgument as error:
+            raise (UnusableSnippet if source else InvalidArgument)(error.message) from error
+        return SiteFiles(snippet, copy, str(source or ""), str(chain or ""))
+
+    def list_strays(self, names: Collection[str], mentions: str) -> list[str]:
+        """Return the files that belong to none of the names, and that `mentions` doesn't name."""
+        used: set[Path] = set()
+        for name in names:
+            used.update(self._list_snippets(name))
+            for chain in self._list_chains(name):
+                used.update((chain, self._find_key(chain)))
+        unused = [path for path in self._paths if path not in used and not path.is_dir()]
+        return [str(path) for path in unused if str(path) not in mentions]
+
+    def _list_ending(self, suffix: str) -> list[Path]:
+        return [path for path in self._paths if path.suffix.lower() == suffix]
+
+    def _list_snippets(self, name: str) -> list[Path]:
+        return [path for path in self._list_ending(_SNIPPET) if _fold(path.stem) == name]
+
+    def _find_snippet(self, name: str, containers: Collection[str]) -> Path | None:
+        if self._folder_fault:
+            raise UnusableSnippet(self._folder_fault)
+        snippets = self._list_snippets(name)
+        if len(snippets) > 1:
+            raise UnusableSnippet(f"{snippets[0]} and {snippets[1]} are for one name: keep one")
+        if snippets:
+            return snippets[0]
+        for path in self._paths:
+            if _seems_meant(path, name, containers):
+                raise UnusableSnippet(f"{path} doesn't count: name it {name}{_SNIPPET}")
+        return None
+
+    def _list_chains(self, name: str) -> list[Path]:
+        """Return the chains that cover the name, the best one last."""
+        wildcard = f"*.{name.partition('.')[2]}"
+        wild = [path for path, names in self._covered.items() if wildcard in names]
+        return wild + [path for path, names in self._covered.items() if name in names]
+
+    def _find_chain(self, name: str) -> Path | None:
+        if chains := self._list_chains(name):
+            return chains[-1]
+        for path in self._list_ending(_CHAIN):
+            if _fold(path.stem) == name and not self._covered.get(path):
+                raise InvalidArgument(f"{path} is no PEM certificate with names")
+        return None
+
+    def _find_key(self, chain: Path) -> Path:
+        keys = [path for path in self._list_ending(_KEY) if _fold(path.stem) == _fold(chain.stem)]
+        exact = chain.with_suffix(_KEY)
+        return keys[0] if keys and exact not in keys else exact
 
     def copy(self, *paths: Path) -> str:
         """Join PEM files into one for Caddy, and return its path there. Raises InvalidArgument."""
@@ -64,10 +133,53 @@ class OwnFiles:
                 path.unlink()
 
 
+def _is_in_use(path: Path) -> bool:
+    """Return whether a file is neither hidden, nor an editor's, nor put aside."""
+    return not path.name.startswith(".") and not path.name.lower().endswith(_PUT_ASIDE)
+
+
+def _fold(stem: str) -> str:
+    """Return a file's stem as the name of a domain is written; in lower case if it is none."""
+    try:
+        return tidy_name(stem)
+    except ValueError:
+        return stem.lower()
+
+
+def _seems_meant(path: Path, name: str, containers: Collection[str]) -> bool:
+    """Return whether a file has the site's name with a wrong ending, or its container's name."""
+    suffix = path.suffix.lower()
+    if suffix in _OF_CERTIFICATES or path.is_dir():
+        return False
+    if suffix == _SNIPPET and path.stem.lower() in containers:
+        return True
+    stems = {path.name, path.name.lower().rpartition(_SNIPPET)[0]}
+    if suffix != _SNIPPET:
+        stems.add(path.stem)
+    return name in map(_fold, stems)
+
+
+def _load_leaf(path: Path) -> x509.Certificate | None:
+    with suppress(InvalidArgument, ValueError):
+        return x509.load_pem_x509_certificate(_read_text(path).encode())
+    return None
+
+
+def _list_names(leaf: x509.Certificate) -> list[str]:
+    with suppress(ValueError, x509.ExtensionNotFound):
+        names = leaf.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
+        return [name.lower() for name in names.get_values_for_type(x509.DNSName)]
+    return []
+
+
 def _read_text(path: Path) -> str:
     try:
         return decode_text(path.read_bytes()).replace("\r\n", "\n")
     except OSError as error:
-        raise InvalidArgument(f"can't read {path}: {(error.strerror or '').lower()}") from error
+        raise InvalidArgument(_explain(path, error)) from error
     except NotText as error:
         raise InvalidArgument(f"can't read {path}: {error}") from error
+
+
+def _explain(path: Path, error: OSError) -> str:
+    return f"can't read {path}: {(error.strerror or '').lower()}"

@@ -6,7 +6,7 @@ The address derives from the name, and a replica takes its first free port, its 
 passes to the successor in a rolling update like any published port, and its rule needs no daemon.
 So neither an update nor a restart touches Caddy, whose reload would cut all WebSockets.
 
-Slots are privileged ports, so that no account can take a stopped site's place.
+Caddy learns from `ways.py` which slots to use.
 """
 
 import zlib
@@ -59,12 +59,13 @@ def list_shown_ports(container: Container) -> tuple[PublishedPort, ...]:
     return tuple(port for port in container.ports if port.host_ip not in hidden)
 
 
-def list_upstreams(container: Container, name: str) -> list[str]:
-    """Return the `HOST:PORT` at which a running container serves the name."""
+def find_upstream(container: Container, name: str) -> str:
+    """Return the `HOST:PORT` at which a running container serves the name, or ""."""
     if container.host.NetworkMode == HOST:
-        return [f"localhost:{list_domains(container)[name]}"] if container.state.pid else []
+        return f"localhost:{list_domains(container)[name]}" if container.state.pid else ""
     address = derive_address(name)
-    return [f"{address}:{port.host_port}" for port in container.ports if port.host_ip == address]
+    slots = (port.host_port for port in container.ports if port.host_ip == address)
+    return next((f"{address}:{slot}" for slot in slots), "")
 
 
 def check_reachable(container: Container, outward: SandboxEndpoint | None) -> None:

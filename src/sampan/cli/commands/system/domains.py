@@ -16,10 +16,15 @@ def _format_certificate(item: dict[str, Any]) -> str:
     return f"{item['Issuer']}, until {item['Expires'][:10]}" if item["Expires"] else "none yet"
 
 
+def _format_files(item: dict[str, Any]) -> str:
+    return ", ".join(path.rpartition("/")[2] for path in item.get("Files", ()))
+
+
 _COLUMNS: dict[str, Any] = {
     "Name": ("NAME", lambda item: item["Name"]),
     "Target": ("TARGET", _format_targets),
     "Certificate": ("CERTIFICATE", _format_certificate),
+    "Files": ("FILES", _format_files),
     "Error": ("ERROR", lambda item: item["Error"]),
 }
 

@@ -1,0 +1,216 @@
+"""Keep the ways to the replicas up to date, and hold requests for which none is ready.
+
+A replica joins when it listens, and leaves before it gets its stop signal. Without a replica,
+Caddy asks `GET /KEY` at a socket, and keeps the request's body unread until the answer comes. Only
+the first line of that question is looked at. While no daemon runs, Caddy asks again and again.
+"""
+
+import asyncio
+import logging
+import os
+import socket
+import time
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from pathlib import Path
+
+from msgspec import field
+
+from sampan.engine.containers.record import Container
+from sampan.engine.containers.verb import ContainerVerb
+from sampan.engine.domains.caddy import NOBODY, make_folder
+from sampan.engine.domains.replicas import Replica, choose_way, is_listening, is_young
+from sampan.engine.domains.targets import derive_address, find_upstream, group_by_name, list_domains
+from sampan.engine.domains.ways import LONGEST_WAIT_S, WAITING_SOCKET, Way, write_ways
+from sampan.lib.go import gotime
+from sampan.lib.ids import ContainerId
+from sampan.lib.log import fields
+
+log = logging.getLogger(__name__)
+
+_EAGER_S = 0.1  # between looks while a request waits, or a replica begins to listen
+_UNSETTLED_S = 1.0  # while a replica doesn't serve
+_CALM_S = 30.0
+_LAST_REQUESTS_S = 0.3  # for those that Caddy has just led to a replica that leaves
+_MOST_WAITING = 500  # each has a descriptor of the daemon; Caddy lets the others ask again
+_ANSWER = b"HTTP/1.1 204 No Content\r\nConnection: close\r\n\r\n"
+
+_Listener = tuple[int, int, int]  # a run's pid and start, and the port
+
+
+class Dispatch(ContainerVerb, kw_only=True):
+    """`folder` is Caddy's."""
+
+    folder: Path
+    _ways: dict[str, Way] = field(default_factory=dict)
+    _listeners: set[_Listener] = field(default_factory=set)
+    _stopping: dict[int, float] = field(default_factory=dict)  # since when, by a run's pid
+    _waiting: set[asyncio.StreamWriter] = field(default_factory=set)
+    _server: asyncio.Server | None = None
+    _pause_s: float = _CALM_S
+    _woken: asyncio.Event = field(default_factory=asyncio.Event)
+    _refreshed: asyncio.Event = field(default_factory=asyncio.Event)
+    _turn: asyncio.Lock = field(default_factory=asyncio.Lock)
+
+    def wake(self) -> None:
+        self._woken.set()
+
+    async def keep(self) -> None:
+        """Follow the containers until cancelled."""
+        try:
+            while True:
+                self._woken.clear()
+                await self.refresh()
+                with suppress(TimeoutError):
+                    async with asyncio.timeout(_EAGER_S if self._waiting else self._pause_s):
+                        await self._woken.wait()
+                await asyncio.sleep(_EAGER_S / 10)
+        finally:
+            self._stop_listening()
+            for writer in self._waiting:
+                writer.close()
+
+    async def withdraw(self, identifier: ContainerId) -> None:
+        """Lead no more requests to a container that is about to get its stop signal."""
+        container = self.registry.find(identifier)
+        if container is None or not container.state.pid or not list_domains(container):
+            return
+        pid = container.state.pid
+        was_serving = any(pid in way.replicas.values() for way in self._ways.values())
+        self._stopping[pid] = time.monotonic()
+        await self.refresh()
+        self.wake()
+        if was_serving:
+            await asyncio.sleep(_LAST_REQUESTS_S)
+
+    async def refresh(self) -> None:
+        """Write the ways for the containers as they are now; a failure is logged and retried."""
+        async with self._turn:
+            try:
+                await self._refresh()
+            except OSError as error:
+                log.warning(fields("domains.ways_not_written", why=error))
+                self._ways = {}
+                self._pause_s = _UNSETTLED_S
+            self._refreshed.set()
+            self._refreshed = asyncio.Event()
+
+    async def _refresh(self) -> None:
+        containers = self.registry.list_all()
+        running = {container.state.pid for container in containers}
+        oldest = time.monotonic() - LONGEST_WAIT_S  # a container may ignore its signal
+        self._stopping = {
+            pid: since for pid, since in self._stopping.items() if pid in running and since > oldest
+        }
+        by_name = group_by_name(containers)
+        if not (by_name or self._ways):
+            return
+        sites = await self.workers.run(self._look, by_name, set(self._stopping))
+        now_ns = gotime.now_ns()
+        ways = {key: choose_way(replicas, now_ns) for key, replicas in sites.items()}
+        if ways != self._ways:
+            await self.workers.run(self._write, ways)
+        self._ways = ways
+        pauses_s = [_choose_pause_s(ways[key], sites[key], now_ns) for key in ways]
+        self._pause_s = min(pauses_s, default=_CALM_S)
+        if not ways:
+            self._stop_listening()
+        elif self._server is None:
+            bound = await self.workers.run(_bind, self.folder)
+            self._server = await asyncio.start_unix_server(self._hold, sock=bound)
+
+    def _look(
+        self, by_name: Mapping[str, Sequence[Container]], stopping: set[int]
+    ) -> dict[str, list[Replica]]:
+        """Return each way's replicas. A run that has listened isn't asked again. Blocks."""
+        listeners: set[_Listener] = set()
+        sites: dict[str, list[Replica]] = {}
+        for name, containers in by_name.items():
+            for container in containers:
+                state = container.state
+                address = find_upstream(container, name)
+                port = list_domains(container)[name]
+                listener = (state.pid, state.started_ns, port)
+                is_stopping = state.pid in stopping
+                may_listen = address and not is_stopping
+                if may_listen and (listener in self._listeners or is_listening(container, port)):
+                    listeners.add(listener)
+                replica = Replica(
+                    container,
+                    address if Path(f"/proc/{state.pid}").exists() else "",
+                    is_listening=listener in listeners,
+                    is_starting=container.id in self.live.starts,
+                    is_stopping=is_stopping,
+                )
+                sites.setdefault(derive_address(name), []).append(replica)
+        self._listeners = listeners
+        return sites
+
+    def _write(self, ways: Mapping[str, Way]) -> None:
+        if ways:
+            make_folder(self.folder)
+        if self.folder.exists():
+            write_ways(self.folder, ways, self._ways)
+
+    async def _hold(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        """Answer one of Caddy's questions when its request can go on, or has waited enough."""
+        if len(self._waiting) >= _MOST_WAITING:
+            writer.close()
+            return
+        self._waiting.add(writer)
+        self.wake()
+        try:
+            with suppress(OSError, EOFError, asyncio.LimitOverrunError):
+                await reader.readuntil(b"/")
+                key = (await reader.readuntil(b" ")).decode(errors="replace").rstrip("? ")
+                with suppress(TimeoutError):
+                    await self._await_way(key, reader)
+                writer.write(_ANSWER)
+        finally:
+            self._waiting.discard(writer)
+            writer.close()
+
+    async def _await_way(self, key: str, reader: asyncio.StreamReader) -> None:
+        """Wait until the way has a replica or expects none, or the visitor has left."""
+        begun = time.monotonic()
+        while await reader.readline() not in {b"\r\n", b""}:
+            pass
+        await self._refreshed.wait()  # that look may have begun before the request came
+        while not reader.at_eof():
+            await self._refreshed.wait()
+            way = self._ways.get(key, Way())
+            if way.replicas or time.monotonic() - begun >= way.wait_s:
+                return
+
+    def _stop_listening(self) -> None:
+        if self._server is not None:
+            self._server.close()
+            self._server = None
+
+
+def _choose_pause_s(way: Way, replicas: Sequence[Replica], now_ns: int) -> float:
+    """Return how soon a way may change without an event."""
+    silent = [replica for replica in replicas if replica.address and not replica.is_listening]
+    if any(is_young(replica.container, now_ns) for replica in silent):
+        return _EAGER_S
+    is_hidden = any(replica.container.succession for replica in replicas)
+    is_awaited = way.wait_s and not way.replicas
+    return _UNSETTLED_S if silent or is_hidden or is_awaited else _CALM_S
+
+
+def _bind(folder: Path) -> socket.socket:
+    """Bind the socket for Caddy's questions, whose path may be too long for an address. Blocks."""
+    path = folder / WAITING_SOCKET
+    path.unlink(missing_ok=True)
+    bound = socket.socket(socket.AF_UNIX)
+    held = os.open(folder, os.O_PATH | os.O_CLOEXEC)
+    try:
+        bound.bind(f"/proc/self/fd/{held}/{WAITING_SOCKET}")
+        path.chmod(0o600)
+        os.chown(path, NOBODY, NOBODY)
+    except OSError:
+        bound.close()
+        raise
+    finally:
+        os.close(held)
+    return bound

@@ -1,0 +1,125 @@
+"""Decide which of a site's replicas get requests, and whether requests wait for one."""
+
+import os
+from collections.abc import Sequence
+from contextlib import suppress
+from pathlib import Path
+
+from msgspec import Struct
+
+from sampan.engine.containers.record import HEALTH_HEALTHY, RETIRED, Container
+from sampan.engine.domains.ways import LONGEST_WAIT_S, Way
+from sampan.engine.updates.policy import read_policy
+from sampan.engine.updates.readiness import list_listening
+from sampan.errors import InvalidArgument
+from sampan.lib.units import NANOS
+from sampan.network.model import HOST
+
+_BETWEEN_RUNS_S = 2.0  # from the stop of a `restart` to its start
+_BEFORE_START_S = 30.0  # Compose creates a container, stops the old one, and starts the new one
+_LISTEN = "0A"  # the TCP state in /proc/net/tcp
+
+
+class Replica(Struct, frozen=True):
+    """A container of a site. `address` is "" unless it runs and has its slot."""
+
+    container: Container
+    address: str = ""
+    is_listening: bool = False
+    is_starting: bool = False
+    is_stopping: bool = False
+
+
+def choose_way(replicas: Sequence[Replica], now_ns: int) -> Way:
+    """Return the way to the well replicas, or else to those that can answer at all. Pure."""
+    able = [replica for replica in replicas if _can_answer(replica, now_ns)]
+    well = [replica for replica in able if _is_well(replica)]
+    chosen = {replica.address: replica.container.state.pid for replica in well or able}
+    waits_s = [_choose_wait_s(replica) for replica in replicas if is_expected(replica, now_ns)]
+    return Way(chosen, max(waits_s, default=0.0))
+
+
+def _can_answer(replica: Replica, now_ns: int) -> bool:
+    container = replica.container
+    if not replica.address or replica.is_stopping or container.state.paused:
+        return False
+    if container.succession:  # the update may yet be undone, with all that it has written
+        return _is_well(replica)
+    # Under gVisor or Kata no listener can be seen. A port of the host may be another program's.
+    is_overdue = not is_young(container, now_ns) and container.host.NetworkMode != HOST
+    return replica.is_listening or is_overdue
+
+
+def _is_well(replica: Replica) -> bool:
+    health = replica.container.state.health
+    return replica.is_listening and (health is None or health.status == HEALTH_HEALTHY)
+
+
+def is_young(container: Container, now_ns: int) -> bool:
+    """Return whether a running container may still be getting ready."""
+    return abs(now_ns - container.state.started_ns) < LONGEST_WAIT_S * NANOS
+
+
+def is_expected(replica: Replica, now_ns: int) -> bool:
+    """Return whether the container serves, or will without another command of its owner."""
+    container = replica.container
+    state = container.state
+    if part := container.succession:
+        return part.role != RETIRED and not part.called_off
+    if replica.is_starting:
+        return True
+    if state.manually_stopped:
+        return False
+    if state.running:
+        return True
+    if not state.started_ns:
+        return not state.error and abs(now_ns - container.created_ns) < _BEFORE_START_S * NANOS
+    return abs(now_ns - state.finished_ns) < _BETWEEN_RUNS_S * NANOS
+
+
+def _choose_wait_s(replica: Replica) -> float:
+    with suppress(InvalidArgument):
+        if timeout_s := read_policy(replica.container.own_labels).timeout_s:
+            return min(timeout_s, LONGEST_WAIT_S)
+    return LONGEST_WAIT_S
+
+
+def is_listening(container: Container, port: int) -> bool:
+    """Return whether Caddy would reach a running container at this port. Blocks."""
+    if container.host.NetworkMode != HOST:
+        return port in list_listening(container.state.pid)
+    listeners = _list_listeners(container.state.pid, port)
+    if not listeners:
+        return False
+    for process in Path("/proc").glob("[0-9]*"):
+        with suppress(OSError):  # it has ended
+            if _is_part(process, container) and listeners & _list_open_files(process):
+                return True
+    return False
+
+
+def _list_listeners(pid: int, port: int) -> set[str]:
+    """Return the sockets that listen on a port, as /proc/PID/fd names them."""
+    listeners = set()
+    for table in ("tcp", "tcp6"):
+        with suppress(OSError):  # the process has ended, or the kernel has no IPv6
+            for line in Path(f"/proc/{pid}/net/{table}").read_text().splitlines()[1:]:
+                words = line.split()
+                if words[3] == _LISTEN and words[1].endswith(f":{port:04X}"):
+                    listeners.add(f"socket:[{words[9]}]")
+    return listeners
+
+
+def _is_part(process: Path, container: Container) -> bool:
+    """Return whether a process is the container's; a rootless one may have no cgroup."""
+    if container.id in (process / "cgroup").read_text():
+        return True
+    return (process / "ns/mnt").samefile(f"/proc/{container.state.pid}/ns/mnt")
+
+
+def _list_open_files(process: Path) -> set[str]:
+    files = set()
+    for descriptor in (process / "fd").iterdir():
+        with suppress(FileNotFoundError):  # it was closed
+            files.add(os.readlink(descriptor))  # noqa: PTH115 - no path
+    return files

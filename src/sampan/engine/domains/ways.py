@@ -1,0 +1,91 @@
+"""Tell Caddy which replicas can serve, by files that it looks at for each request.
+
+    <caddy>/ways/KEY/
+        all/HOST:PORT -> /proc/PID/stat       each replica that gets requests
+        each/HOST:PORT/HOST:PORT -> that link  (these stay, so that a full disk stops no restart)
+        08 ... fb -> each/HOST:PORT           64 turns, shared among several replicas
+        closed                                no replica is expected: requests don't wait
+
+So a change needs no reload and holds from the next request on. A link leads nowhere once its
+container's process has ended, also while no daemon runs: whoever then takes the port gets nothing.
+Every step leaves a state that is safe to read. All functions block.
+"""
+
+import shutil
+from collections.abc import Mapping
+from itertools import cycle, product
+from pathlib import Path
+
+from msgspec import Struct
+
+WAYS = "ways"
+ALL = "all"
+CLOSED = "closed"
+WAITING_SOCKET = "waiting.sock"
+LONGEST_WAIT_S = 60.0
+
+_EACH = "each"
+_TURNS = tuple(map("".join, product("0123456789abcdef", "89ab")))  # as a UUID has them
+
+
+class Way(Struct, frozen=True):
+    """The replicas that get a site's requests: each one's pid by its `HOST:PORT`.
+
+    Without a replica, requests wait for `wait_s`; that is 0 if none is expected.
+    """
+
+    replicas: Mapping[str, int] = {}
+    wait_s: float = 0.0
+
+
+def write_ways(folder: Path, ways: Mapping[str, Way], written: Mapping[str, Way]) -> None:
+    """Write the ways that differ from the `written` ones, and remove all others."""
+    make_open_folder(folder / WAYS)
+    for key, way in ways.items():
+        if way != written.get(key):
+            _write_way(folder / WAYS / key, way)
+    for path in (folder / WAYS).iterdir():
+        if path.name not in ways:
+            shutil.rmtree(path)
+
+
+def make_open_folder(path: Path) -> None:
+    """Make a folder that Caddy's user can read."""
+    path.mkdir(exist_ok=True)
+    path.chmod(0o755)
+
+
+def _write_way(folder: Path, way: Way) -> None:
+    for path in (folder, folder / ALL, folder / _EACH):
+        make_open_folder(path)
+    is_expected = bool(way.replicas or way.wait_s)
+    if is_expected:
+        (folder / CLOSED).unlink(missing_ok=True)
+    for address, pid in way.replicas.items():
+        _link(folder, f"{ALL}/{address}", _choose_sign_of_life(pid))
+        make_open_folder(folder / _EACH / address)
+        _link(folder, f"{_EACH}/{address}/{address}", f"../../{ALL}/{address}")
+    if len(way.replicas) > 1:
+        for turn, address in zip(_TURNS, cycle(way.replicas), strict=False):
+            _link(folder, turn, f"{_EACH}/{address}")
+    for path in (folder / ALL).iterdir():
+        if path.name not in way.replicas:
+            path.unlink()
+    if not is_expected:
+        (folder / CLOSED).touch()
+
+
+def _link(folder: Path, name: str, target: str) -> None:
+    fresh = folder / "fresh"
+    fresh.unlink(missing_ok=True)
+    fresh.symlink_to(target)
+    fresh.replace(folder / name)
+
+
+def _choose_sign_of_life(pid: int) -> str:
+    """Return a file that Caddy sees as long as the process lives; with `hidepid`, for good."""
+    for mount in Path("/proc/self/mounts").read_text().splitlines():
+        _, point, _, options, _ = mount.split(maxsplit=4)
+        if point == "/proc" and "hidepid=" in options:
+            return "/proc/self/stat"
+    return f"/proc/{pid}/stat"
