@@ -49,6 +49,19 @@ def _encode(name: str) -> str:
     )
 
 
+def is_decodable(name: str) -> bool:
+    """Return whether each part that begins with `xn--` stands for an international one."""
+    for part in name.split("."):
+        if part.startswith("xn--"):
+            try:
+                decoded = part[4:].encode().decode("punycode")
+            except UnicodeError:
+                return False
+            if decoded.isascii() or decoded.encode("punycode").decode() != part[4:]:
+                return False
+    return True
+
+
 def tidy_domains(text: str) -> str:
     """Return the label's value in one spelling; an empty one has no names. Raises ValueError."""
     found = parse_domains(text)

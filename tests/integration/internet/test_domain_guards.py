@@ -1,5 +1,6 @@
 """A site is never served without its guard, as a visitor on a second machine finds it."""
 
+import json
 import os
 import signal
 
@@ -27,7 +28,7 @@ def either(request, server):
 
 
 def list_problems(server):
-    return str(server.call("GET", "/sampan/status")["Problems"])
+    return json.dumps(server.call("GET", "/sampan/status")["Problems"])
 
 
 def test_a_file_counts_in_any_spelling_and_one_of_no_domain_is_a_problem(server):
@@ -125,9 +126,20 @@ def test_a_name_that_caddy_refuses_costs_only_its_own_site(either):
     os.kill(either.find_caddy(), signal.SIGKILL)
     either.restart()
     either.await_page("shop.test", "cut")
-    assert "Caddy refuses this name" in either.describe("xn--0.example.com")["Error"]
+    assert "cut or mistyped" in either.describe("xn--0.example.com")["Error"]
     assert either.describe("shop.test")["Error"] == ""
     eventually(lambda: "xn--0.example.com can't be served" in list_problems(either))
+
+
+def test_a_file_that_fails_only_when_it_runs_costs_only_its_own_site(either):
+    run_site(either, "site", "shop.test, odd.test")
+    either.await_page("odd.test", "site")
+    (either.folder / "odd.test.caddy").write_text("bind 192.0.2.99\n")
+    assert "odd.test.caddy" in either.describe("odd.test")["Error"]
+    either.await_page("odd.test", UNAVAILABLE, status=503)
+    (either.folder / "shop.test.caddy").write_text(GUARD)
+    assert either.describe("shop.test")["Error"] == ""
+    assert {either.fetch("shop.test")[0] for _ in range(8)} == {403}
 
 
 def test_a_localhost_site_answers_only_this_machine(either):

@@ -40,6 +40,11 @@ class DomainWiring:
         if self._domains:
             self._domains.reconfigure(self._settings)
 
+    @property
+    def folder(self) -> str:
+        """The folder with the administrator's files."""
+        return self._settings.folder
+
     def make_routes(self) -> list[EngineRoute]:
         return [answer("GET /sampan/domains", lambda _: self.describe())]
 
@@ -68,7 +73,6 @@ class DomainWiring:
             self._domains = Domains(
                 **shared, proxy=proxy, dispatch=dispatch, settings=self._settings
             )
-            self._core.live.stop_observers.append(dispatch.withdraw)
             self._core.background.spawn(dispatch.keep(), what="ways of domains")
             self._core.background.spawn(self._domains.keep(), what="domains")
         return self._domains

@@ -28,8 +28,10 @@ from sampan.engine.domains.settings import DomainSettings
 from sampan.engine.domains.sites import DomainSite, SiteFiles, plan_sites
 from sampan.errors import InvalidArgument
 from sampan.lib.atomicfile import write_atomic
+from sampan.lib.domain_names import is_decodable
 
 _PLACE = re.compile(rf"(?:,? at )?{HOME}/{CANDIDATE}:(\d+)(?: - Error during parsing)?(?::? )?")
+_UNSERVED = "can't be served"
 _PREAMBLE = "adapting config using caddyfile: "
 
 Holders = Mapping[str, Sequence[Container]]  # by name
@@ -89,11 +91,13 @@ class DomainProxy:
         own = OwnFiles(Path(settings.folder), self.caddy.folder)
         root = settings.acme_root and own.copy(Path(settings.acme_root))
         this = _Round(holders, replace(settings, acme_root=root), self.caddy.inspect_program(), own)
+        if force:
+            self._refusals.clear()
         try:
             self._serve(this, force=force)
-        except CaddyRefused:
-            self.caddy.validate(render_caddyfile({}, this.settings, this.program))
-            self._serve(replace(this, is_thorough=True), force=force)
+        except CaddyRefused as error:
+            self._find_culprits(replace(this, is_thorough=True), error)
+            self._serve(this, force=force)
         in_use = [site.files for site in self.sites.values() if site.files]
         own.drop_copies({root, *(files.certificate for files in in_use)})
         mentions = [settings.acme_root, *(files.snippet for files in in_use)]
@@ -122,8 +126,28 @@ class DomainProxy:
             write_atomic(self._file, msgspec.json.encode(served))
             self._served = served
 
+    def _find_culprits(self, this: _Round, refusal: CaddyRefused) -> None:
+        """Note the sites for which Caddy has refused a change. Raises CaddyRefused for none."""
+        self.caddy.validate(render_caddyfile({}, this.settings, this.program))
+        known = len(self._refusals)
+        for name in self.sites:
+            self._settle(name, this)
+        if len(self._refusals) > known:
+            return
+        for name, site in self.sites.items():  # valid, but it fails when it runs, as `bind` may
+            served = self._served.sites.get(name)
+            if site.files and site.files.snippet and (not served or served.files != site.files):
+                text = render_caddyfile({name: site}, this.settings, this.program)
+                self._refusals[this.program.key, text] = refusal.message
+        if len(self._refusals) == known:
+            raise refusal
+        self.stop()  # it may have left a part of the refused change running
+
     def _settle(self, name: str, this: _Round) -> DomainSite | None:
         """Return the site in the first form that Caddy accepts, and note why it isn't the best."""
+        if not is_decodable(name):  # Caddy 2.6 would notice that only in the middle of a reload
+            self.faults[name] = SiteFault("its xn-- part is cut or mistyped", _UNSERVED)
+            return None
         served = self._served.sites.get(name)
         last = served.files if served else None
         containers = _list_container_names(this.holders[name]) - this.holders.keys()
@@ -145,7 +169,7 @@ class DomainProxy:
                 return site
         site = replace(self.sites[name], files=None)
         if refusal := self._judge(name, site, this):
-            self.faults[name] = SiteFault(refusal, "can't be served")
+            self.faults[name] = SiteFault(refusal, _UNSERVED)
             return None
         self.faults[name] = SiteFault(f"{fault}; the site answers 503")
         return site

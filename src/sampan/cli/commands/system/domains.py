@@ -13,6 +13,8 @@ def _format_targets(item: dict[str, Any]) -> str:
 
 
 def _format_certificate(item: dict[str, Any]) -> str:
+    if not item["Name"]:  # a file that belongs to no domain
+        return ""
     return f"{item['Issuer']}, until {item['Expires'][:10]}" if item["Expires"] else "none yet"
 
 
