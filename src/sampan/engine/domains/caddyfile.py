@@ -102,7 +102,7 @@ class CaddyProgram(Struct, frozen=True):
 
     @property
     def keeps_streams(self) -> bool:
-        """Whether WebSockets can stay open through a reload."""
+        """Tell whether WebSockets can stay open through a reload."""
         return self.version >= (2, 7)
 
 

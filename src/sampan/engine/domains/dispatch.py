@@ -19,7 +19,7 @@ from msgspec import field
 from sampan.engine.containers.record import Container
 from sampan.engine.containers.verb import ContainerVerb
 from sampan.engine.domains.caddy import NOBODY, make_folder
-from sampan.engine.domains.replicas import Replica, choose_way, is_listening, is_young
+from sampan.engine.domains.replicas import SiteReplica, choose_way, is_listening, is_young
 from sampan.engine.domains.targets import derive_address, find_upstream, group_by_name, list_domains
 from sampan.engine.domains.ways import LONGEST_WAIT_S, WAITING_SOCKET, Way, write_ways
 from sampan.lib.go import gotime
@@ -121,10 +121,10 @@ class Dispatch(ContainerVerb, kw_only=True):
 
     def _look(
         self, by_name: Mapping[str, Sequence[Container]], stopping: set[int]
-    ) -> dict[str, list[Replica]]:
+    ) -> dict[str, list[SiteReplica]]:
         """Return each way's replicas. A run that has listened isn't asked again. Blocks."""
         listeners: set[_Listener] = set()
-        sites: dict[str, list[Replica]] = {}
+        sites: dict[str, list[SiteReplica]] = {}
         for name, containers in by_name.items():
             for container in containers:
                 state = container.state
@@ -135,7 +135,7 @@ class Dispatch(ContainerVerb, kw_only=True):
                 may_listen = address and not is_stopping
                 if may_listen and (listener in self._listeners or is_listening(container, port)):
                     listeners.add(listener)
-                replica = Replica(
+                replica = SiteReplica(
                     container,
                     address if Path(f"/proc/{state.pid}").exists() else "",
                     is_listening=listener in listeners,
@@ -188,7 +188,7 @@ class Dispatch(ContainerVerb, kw_only=True):
             self._server = None
 
 
-def _choose_pause_s(way: Way, replicas: Sequence[Replica], now_ns: int) -> float:
+def _choose_pause_s(way: Way, replicas: Sequence[SiteReplica], now_ns: int) -> float:
     """Return how soon a way may change without an event."""
     silent = [replica for replica in replicas if replica.address and not replica.is_listening]
     if any(is_young(replica.container, now_ns) for replica in silent):

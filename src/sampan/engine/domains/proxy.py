@@ -51,7 +51,7 @@ class SiteFault(Struct, frozen=True):
 
 
 class _Round(Struct, frozen=True):
-    """What one change rests on. A `thorough` one lets Caddy judge unchanged sites too."""
+    """The facts of one change. A thorough round lets Caddy judge unchanged sites too."""
 
     holders: Holders
     settings: DomainSettings

@@ -20,7 +20,7 @@ _BEFORE_START_S = 30.0  # Compose creates a container, stops the old one, and st
 _LISTEN = "0A"  # the TCP state in /proc/net/tcp
 
 
-class Replica(Struct, frozen=True):
+class SiteReplica(Struct, frozen=True):
     """A container of a site. `address` is "" unless it runs and has its slot."""
 
     container: Container
@@ -30,7 +30,7 @@ class Replica(Struct, frozen=True):
     is_stopping: bool = False
 
 
-def choose_way(replicas: Sequence[Replica], now_ns: int) -> Way:
+def choose_way(replicas: Sequence[SiteReplica], now_ns: int) -> Way:
     """Return the way to the well replicas, or else to those that can answer at all. Pure."""
     able = [replica for replica in replicas if _can_answer(replica, now_ns)]
     well = [replica for replica in able if _is_well(replica)]
@@ -39,7 +39,7 @@ def choose_way(replicas: Sequence[Replica], now_ns: int) -> Way:
     return Way(chosen, max(waits_s, default=0.0))
 
 
-def _can_answer(replica: Replica, now_ns: int) -> bool:
+def _can_answer(replica: SiteReplica, now_ns: int) -> bool:
     container = replica.container
     if not replica.address or replica.is_stopping or container.state.paused:
         return False
@@ -50,7 +50,7 @@ def _can_answer(replica: Replica, now_ns: int) -> bool:
     return replica.is_listening or is_overdue
 
 
-def _is_well(replica: Replica) -> bool:
+def _is_well(replica: SiteReplica) -> bool:
     health = replica.container.state.health
     return replica.is_listening and (health is None or health.status == HEALTH_HEALTHY)
 
@@ -60,7 +60,7 @@ def is_young(container: Container, now_ns: int) -> bool:
     return abs(now_ns - container.state.started_ns) < LONGEST_WAIT_S * NANOS
 
 
-def is_expected(replica: Replica, now_ns: int) -> bool:
+def is_expected(replica: SiteReplica, now_ns: int) -> bool:
     """Return whether the container serves, or will without another command of its owner."""
     container = replica.container
     state = container.state
@@ -77,7 +77,7 @@ def is_expected(replica: Replica, now_ns: int) -> bool:
     return abs(now_ns - state.finished_ns) < _BETWEEN_RUNS_S * NANOS
 
 
-def _choose_wait_s(replica: Replica) -> float:
+def _choose_wait_s(replica: SiteReplica) -> float:
     with suppress(InvalidArgument):
         if timeout_s := read_policy(replica.container.own_labels).timeout_s:
             return min(timeout_s, LONGEST_WAIT_S)

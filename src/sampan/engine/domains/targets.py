@@ -73,9 +73,7 @@ def check_reachable(container: Container, outward: SandboxEndpoint | None) -> No
     ports, mode = list_domains(container).values(), container.host.NetworkMode
     if not ports:
         return
-    if read_privileges().is_rootless and int(read_sysctl(_FIRST_OPEN_PORT)) > WEB_PORTS[0]:
-        why = "is rootless: as root, run sysctl net.ipv4.ip_unprivileged_port_start=80"
-    elif parse_container_mode(mode) is not None:
+    if parse_container_mode(mode) is not None:
         why = "uses another's network: give the label to that container"
     elif mode == HOST:
         why = "uses the host's network, where Caddy needs the ports 80 and 443: name another port"
@@ -126,6 +124,9 @@ class DomainTargets(ContainerFeature, kw_only=True):
         """Raise Conflict if another project has one of the starting container's names."""
         if not (names := list_domains(container)):
             return
+        if read_privileges().is_rootless and int(read_sysctl(_FIRST_OPEN_PORT)) > WEB_PORTS[0]:
+            why = "is rootless: as root, run sysctl net.ipv4.ip_unprivileged_port_start=80"
+            raise InvalidArgument(f"label {DOMAIN} can't work: container {container.name} {why}")
         addresses = {derive_address(name): name for name in names}
         for other in [*self._claimed.values(), *self.registry.list_all()]:
             for name in list_domains(other):
