@@ -10,6 +10,7 @@ from msgspec import Struct
 
 from sampan.daemon.configuration.config import DaemonConfig
 from sampan.daemon.core import Core
+from sampan.daemon.internet.sockets import make_container_sockets
 from sampan.daemon.listeners import list_own_sockets
 from sampan.daemon.mechanisms import Mechanisms, make_name_settings
 from sampan.engine.auto_updates.kept_tags import KeptTags
@@ -53,7 +54,6 @@ from sampan.engine.containers.views.listing import Lister
 from sampan.engine.containers.views.stats import Stats
 from sampan.engine.containers.views.top import Top
 from sampan.engine.domains.targets import DomainTargets
-from sampan.engine.sockets.container_sockets import ContainerSockets
 from sampan.engine.sockets.listening import SocketListeners
 from sampan.engine.trash.keeper import TrashKeeper
 from sampan.errors import InvalidArgument
@@ -198,9 +198,7 @@ class ContainerWiring:
             full=list_own_sockets(core.config.hosts),
             background=core.background,
         )
-        self.sockets = ContainerSockets(
-            **self._shared, listeners=listeners, remapping=self._parts.remapping
-        )
+        self.sockets = make_container_sockets(core, listeners, self._parts.remapping)
         self.kept_tags = KeptTags(
             **self._shared,
             documents=core.storage.documents("update-tags"),

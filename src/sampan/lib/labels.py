@@ -26,6 +26,7 @@ COOLDOWN = "org.sampan.cooldown"
 ALERTS = "org.sampan.alerts"
 SOCKET = "org.sampan.socket"
 SOCKET_LEVELS = ("discover", "watch", "restart")  # each includes those before it
+MISPLACED = "org.sampan.misplaced"  # by Compose: the key under which it found a guard
 DOMAIN = "org.sampan.domain"
 DOMAIN_CHECK = "org.sampan.domain.check"
 TRASH = "org.sampan.trash"
@@ -123,6 +124,7 @@ KNOWN: Mapping[str, KnownLabel] = {
     **{UPDATE_SETTING + key: _SPAN for key in ("drain", "timeout", "monitor")},
     ALERTS: KnownLabel((CONTAINER, TASK, SERVICE), SWITCH),
     SOCKET: KnownLabel((CONTAINER, TASK), SOCKET_LEVELS, restricts=True),
+    MISPLACED: KnownLabel((CONTAINER,), tidy=str),
     DOMAIN: KnownLabel((CONTAINER,), (), tidy_domains, DOMAIN_FORM, is_strict=True),
     DOMAIN_CHECK: KnownLabel((CONTAINER,), ("false",), _check_path, "a path such as /healthz"),
     TRASH: KnownLabel((CONTAINER, VOLUME, NETWORK), SWITCH),
@@ -182,7 +184,7 @@ def check_labels(labels: Mapping[str, str] | None, place: str) -> list[str]:
     """
     warnings = []
     for key, text in (labels or {}).items():
-        if (right := _guess_key(key)) is not None and (fault := _explain(key, text, right, place)):
+        if (right := guess_key(key)) is not None and (fault := _explain(key, text, right, place)):
             if right and (
                 KNOWN[right].restricts or (KNOWN[right].is_strict and right == fold(key))
             ):
@@ -191,7 +193,27 @@ def check_labels(labels: Mapping[str, str] | None, place: str) -> list[str]:
     return warnings
 
 
-def _guess_key(key: str) -> str | None:
+def list_near_guards(labels: Mapping[str, str] | None) -> list[str]:
+    """Return the keys that are meant to restrict a socket, but aren't the label."""
+    return [key for key in labels or () if fold(key) != SOCKET and is_like_guard(key)]
+
+
+def is_like_guard(key: str) -> bool:
+    """Tell whether a key is the socket's label, with any punctuation, slip or value in it."""
+    letters = "".join(filter(str.isalpha, key.lower()))
+    if ("sam" not in letters and "pan" not in letters) or key.startswith(COMPOSE):
+        return False
+    for start in ("", "org", "com", "io", "x"):
+        name = letters.removeprefix(start)
+        if name.startswith("sampan") and "sock" in name:
+            return True
+        for level in ("", *SOCKET_LEVELS):
+            if find_nearest(name.removesuffix(level), ["sampansocket"], 0.85):
+                return True
+    return False
+
+
+def guess_key(key: str) -> str | None:
     """Return the known label that a key stands for; "" if none is near, None if it isn't ours."""
     if (folded := fold(key)) in KNOWN:
         return folded

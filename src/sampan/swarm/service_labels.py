@@ -7,6 +7,7 @@ be read is refused by `check_labels`; on services of other times it means nothin
 
 from contextlib import suppress
 from functools import lru_cache
+from posixpath import normpath
 
 from msgspec.structs import replace
 
@@ -15,6 +16,7 @@ from sampan.lib import labels as table
 from sampan.lib.cron import CronSchedule, parse_schedule
 from sampan.lib.go.goduration import parse_duration_ns
 from sampan.lib.labels import read_labels
+from sampan.lib.text.latepattern import compile_late
 from sampan.lib.units import NANOS
 from sampan.swarm.orchestrator.policies import get_replicas, list_networks
 from sampan.swarm.orchestrator.scaling import Scaling
@@ -33,6 +35,7 @@ CALM_NS = 300 * NANOS
 SKIP, WAIT, REPLACE = "skip", "wait", "replace"
 KNOWN = frozenset(key for key, one in table.KNOWN.items() if one.places == (table.SERVICE,))
 FAMILIES = ("org.sampan.scale", "org.sampan.proxy", KEEP_SOURCE, SCHEDULE, REBALANCE)
+_PROCESSES = compile_late(r"/+proc(/(\d+|self)(/task.*)?)?")
 
 
 def get_schedule_text(spec: ServiceSpec) -> tuple[str, str]:
@@ -190,6 +193,27 @@ def check_labels(spec: ServiceSpec) -> None:
     _parse_scaling(spec)
     if _parse_pace_ns(spec) and spec.Mode.Replicated is None:
         raise InvalidArgument("only replicated services can be rebalanced")
+
+
+def check_socket_gaps(spec: ServiceSpec, former: ServiceSpec | None = None) -> None:
+    """Raise InvalidArgument for a way round a restricted socket that the `former` spec lacks."""
+    excused = _list_socket_gaps(former) if former else []
+    for gap in _list_socket_gaps(spec):
+        if gap not in excused:
+            raise InvalidArgument(gap)
+
+
+def _list_socket_gaps(spec: ServiceSpec) -> list[str]:
+    """Judge by names alone: the mounts' sources are on other nodes."""
+    container = spec.TaskTemplate.ContainerSpec
+    if container is None:
+        return []
+    keys = [*table.list_near_guards(spec.Labels), *table.list_near_guards(container.Labels)]
+    gaps = [f'label "{key}" restricts nothing: write {table.SOCKET}=LEVEL' for key in keys]
+    sources = [normpath(mount.Source) for mount in container.Mounts or ()]
+    if table.SOCKET in read_labels(container.Labels) and any(map(_PROCESSES.fullmatch, sources)):
+        gaps.append(f"label {table.SOCKET} can't restrict a container that mounts /proc")
+    return gaps
 
 
 def list_label_warnings(spec: ServiceSpec) -> list[str]:

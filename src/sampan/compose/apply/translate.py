@@ -15,6 +15,7 @@ from sampan.compose.apply.limits import (
 )
 from sampan.compose.apply.mounts import Mounts, describe_sent_files, translate_mounts
 from sampan.compose.model.attributes import Healthcheck, Json, NetworkAttachment
+from sampan.compose.model.label_checks import mark_misplaced_guard
 from sampan.compose.model.labels import REPLACE, SENT_FILES, make_container_labels
 from sampan.compose.model.model import ComposeService, Project
 from sampan.compose.model.updates import make_update_labels
@@ -96,6 +97,7 @@ def make_create_body(project: Project, service: ComposeService, around: CreateIn
     labels.update(make_update_labels(project, service))
     if sent := describe_sent_files(project, service):
         labels[SENT_FILES] = sent
+    labels.update(mark_misplaced_guard(project, service))
     if around.replaces:
         labels[REPLACE] = around.replaces
     body: Json = {

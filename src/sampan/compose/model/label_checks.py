@@ -1,9 +1,25 @@
-"""Warn of labels and `x-sampan` keys that are meant for us, but would have no effect."""
+"""Warn of labels and `x-sampan` keys that are meant for us, but would have no effect.
 
-from collections.abc import Iterator, Mapping
+A misplaced guard is passed on to the engine, which refuses the container. A refusal here would also
+stop `ps`, `down` and the updates of containers that exist.
+"""
 
-from sampan.compose.model.model import Project
-from sampan.lib.labels import CONTAINER, NETWORK, VOLUME, check_labels, find_nearest, fold
+from collections.abc import Iterable, Iterator, Mapping
+
+from sampan.compose.model.model import ComposeService, Project
+from sampan.lib.labels import (
+    CONTAINER,
+    MISPLACED,
+    NETWORK,
+    PREFIX,
+    SOCKET,
+    VOLUME,
+    check_labels,
+    find_nearest,
+    fold,
+    guess_key,
+    is_like_guard,
+)
 
 EXTENSION = "x-sampan"
 KEYS = ("update", "share-volumes")
@@ -16,19 +32,71 @@ def list_label_warnings(project: Project) -> Iterator[str]:
         found = [*check_labels(service.labels, CONTAINER), *_check_extensions(service.extensions)]
         yield from (f'service "{name}": {text}' for text in found)
     for place, resources in ((VOLUME, project.volumes), (NETWORK, project.networks)):
-        for name, one in resources.items():
-            yield from (f'{place} "{name}": {text}' for text in check_labels(one.labels, place))
+        for name, resource in resources.items():
+            for text in check_labels(resource.labels, place):
+                yield f'{place} "{name}": {text}'
+
+
+def list_deploy_warnings(project: Project) -> Iterator[str]:
+    """Yield a warning for each label of ours under `deploy.labels`, which only stacks apply."""
+    for name, service in project.services.items():
+        own = set(map(fold, service.labels))
+        for key in service.deploy.labels if service.deploy else ():
+            is_ours = guess_key(key) is not None or is_like_guard(key)
+            if is_ours and fold(key) not in own:
+                yield (
+                    f'service "{name}": label {key} has no effect under deploy.labels, which are '
+                    "for a swarm's services: a container's stand under labels"
+                )
+
+
+def mark_misplaced_guard(project: Project, service: ComposeService) -> dict[str, str]:
+    """Return the label that tells the engine of a misplaced guard, if the service has one."""
+    if SOCKET in map(fold, service.labels):
+        return {}
+    keys = service.deploy.labels if service.deploy else {}
+    place = find_misplaced_guard(keys, service.extensions)
+    if not place and any(volume.source.endswith(".sock") for volume in service.volumes):
+        place = find_misplaced_guard((), project.extensions)
+    return {MISPLACED: place} if place else {}
+
+
+def find_misplaced_guard(deploy_keys: Iterable[str], extensions: Mapping[str, object]) -> str:
+    """Return "deploy.labels" or "x-sampan" if a guard stands there, else ""."""
+    if any(map(is_like_guard, deploy_keys)):
+        return "deploy.labels"
+    if any(is_like_guard(PREFIX + key) for key in read_own_extension(extensions)):
+        return EXTENSION
+    return ""
+
+
+def read_own_extension(extensions: Mapping[str, object]) -> dict[str, object]:
+    """Return the content of `x-sampan` by folded keys, with that of keys like `x-sampan.update`."""
+    own: dict[str, object] = {}
+    for name, content in extensions.items():
+        head, _, key = fold(name).partition(".")
+        if head == EXTENSION and key:
+            own[key] = content
+        elif head == EXTENSION and isinstance(content, Mapping):
+            own |= {fold(str(key)): value for key, value in content.items()}
+    return own
 
 
 def _check_extensions(extensions: Mapping[str, object]) -> Iterator[str]:
     for name, content in extensions.items():
-        if fold(name) != EXTENSION:
-            if set(fold(name)) <= set("x-sampne") and find_nearest(name, [EXTENSION], 0.85):
-                yield f"{name} has no effect: did you mean {EXTENSION}?"
-        elif not isinstance(content, Mapping):
+        head = fold(name).partition(".")[0]
+        if fold(name) == EXTENSION and not isinstance(content, Mapping):
             yield f"{name} has no effect: it is a mapping such as {{update: rolling}}"
-        else:
-            for key in (key for key in map(str, content) if fold(key) not in KEYS):
-                near = find_nearest(key, KEYS)
-                advice = f"did you mean {near}?" if near else f"use {' or '.join(KEYS)}"
-                yield f"{name}.{key} is unknown and has no effect: {advice}"
+        elif head != EXTENSION and _is_like_extension(head):
+            yield f"{name} has no effect: did you mean {EXTENSION}?"
+    for key in read_own_extension(extensions):
+        if key not in KEYS and not key.startswith("update."):  # `updates.py` checks those
+            near = find_nearest(key, KEYS)
+            advice = f"did you mean {near}?" if near else f"use {' or '.join(KEYS)}"
+            yield f"{EXTENSION}.{key} is unknown and has no effect: {advice}"
+
+
+def _is_like_extension(name: str) -> bool:
+    if name.startswith(f"{EXTENSION}-"):
+        return name.removeprefix(f"{EXTENSION}-") in KEYS
+    return set(name) <= set("x-sampne") and bool(find_nearest(name, [EXTENSION], 0.85))

@@ -10,10 +10,11 @@ A service's settings go before those at the top of the file. The engine gets the
 from collections.abc import Mapping
 from typing import Any
 
+from sampan.compose.model.label_checks import read_own_extension
 from sampan.compose.model.model import ComposeService, Project
 from sampan.errors import InvalidArgument
 from sampan.lib.go.goduration import parse_duration_ns
-from sampan.lib.labels import SWITCH, UPDATE_SETTING, fold, read_labels
+from sampan.lib.labels import SWITCH, UPDATE_SETTING, read_labels
 
 ORDER, ROLLING, RECREATE = "order", "rolling", "recreate"
 SHARE, SNAPSHOT = "share-volumes", "snapshot"
@@ -51,12 +52,12 @@ def make_update_labels(project: Project, service: ComposeService) -> dict[str, s
 
 
 def _read_level(extensions: Mapping[str, Any]) -> dict[str, str]:
-    own = {fold(name): content for name, content in extensions.items()}.get("x-sampan")
-    if not isinstance(own, Mapping):
-        return {}
-    own = {fold(str(key)): value for key, value in own.items()}
+    own = read_own_extension(extensions)
     update = own.get("update", {})
     found = dict(update) if isinstance(update, Mapping) else {ORDER: update}
+    for key, value in own.items():
+        if key.startswith("update."):
+            found[key.removeprefix("update.")] = value
     if SHARE in own:
         found[SHARE] = own[SHARE]
     labels = read_labels({f"{UPDATE_SETTING}{key}": str(one).lower() for key, one in found.items()})

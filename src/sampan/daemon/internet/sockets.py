@@ -1,10 +1,32 @@
 """The wiring of restricted sockets, and of the ordinary socket's mounts in containers."""
 
+from collections.abc import Sequence
+
 from sampan.daemon.core import Core
+from sampan.engine.containers.spec.user_namespace import Remapping
 from sampan.engine.events import EngineEvent
+from sampan.engine.findings import ProblemWatch
 from sampan.engine.sockets.container_sockets import ContainerSockets
+from sampan.engine.sockets.excuses import SocketExcuses
 from sampan.engine.sockets.host_sockets import HostSockets
+from sampan.engine.sockets.listening import SocketListeners
 from sampan.server.app import ApiServer
+
+
+def make_container_sockets(
+    core: Core, listeners: SocketListeners, remapping: Remapping
+) -> ContainerSockets:
+    excuses = SocketExcuses(**core.shared, full=listeners.full, read_misplaced=_read_misplaced)
+    core.events.watches.append(ProblemWatch("sockets", excuses.list_findings))
+    return ContainerSockets(
+        **core.shared, listeners=listeners, remapping=remapping, excuses=excuses
+    )
+
+
+def _read_misplaced(files: Sequence[str], service: str) -> str:
+    from sampan.daemon.internet.misplaced import read_misplaced_guard  # loads YAML
+
+    return read_misplaced_guard(files, service)
 
 
 async def open_sockets(core: Core, containers: ContainerSockets) -> HostSockets:
@@ -27,3 +49,4 @@ def serve_sockets(core: Core, containers: ContainerSockets, server: ApiServer) -
     """Answer on the restricted sockets, and give running containers this daemon's sockets."""
     containers.listeners.begin(server.serve_restricted)
     core.background.spawn(containers.remount_all(), what="sockets of containers")
+    core.background.spawn(containers.excuses.survey(), what="gaps in restricted sockets")

@@ -46,6 +46,9 @@ class ContainerFeature(ContainerVerb):
         """Check a planned container; return its record, and the warnings that still hold."""
         return container, warnings
 
+    async def check_template(self, request: CreateRequest) -> None:
+        """Check a request from which containers will be made later, as a job's runs are."""
+
     def claim(self, container: Container) -> None:
         """Reserve what no other container may have while this one runs."""
 

@@ -127,7 +127,8 @@ class ContainerDefinitions(ContainerVerb, kw_only=True):
 
     async def create(self, definition: ContainerDefinition) -> Container:
         """Create the container with its files, wholly or not at all; don't start it."""
-        [made] = await self.creator.make_all([await plan_again(self.creator, definition)])
+        planned = await plan_again(self.creator, definition, is_restored=True)
+        [made] = await self.creator.make_all([planned])
         return self.registry.get(made.id)
 
 
@@ -144,7 +145,11 @@ def describe_mount(point: MountPoint) -> ResolvedMount:
 
 
 async def plan_again(
-    creator: Creator, definition: ContainerDefinition, platform: str | None = None
+    creator: Creator,
+    definition: ContainerDefinition,
+    platform: str | None = None,
+    *,
+    is_restored: bool = False,
 ) -> PlannedContainer:
     """Plan the container of a definition, for `Creator.make_all`. Raises as `Creator.plan` does.
 
@@ -159,7 +164,7 @@ async def plan_again(
     ]
     host = replace(request.HostConfig, VolumesFrom=sources or None)
     pinned = replace(request, Image=definition.ImageId or request.Image, HostConfig=host)
-    planned = await creator.plan(pinned, name=name, platform=platform)
+    planned = await creator.plan(pinned, name=name, platform=platform, is_restored=is_restored)
     former = {one.Destination: one for one in definition.Mounts if one.Type in {"volume", "bind"}}
     mounts = []
     for plan in planned.mounts:

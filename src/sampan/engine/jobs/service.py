@@ -18,8 +18,10 @@ from sampan.rpc.calls import failure
 from sampan.rpc.jobs import JobInfo, JobRun, JobSpec, RunReply
 from sampan.rpc.methods import read
 from sampan.rpc.streams import GrpcStream
+from sampan.wire import codec
 from sampan.wire.buildkit.common import Code, Empty
 from sampan.wire.buildkit.protobuf import Message, encode
+from sampan.wire.containers import CreateRequest
 from sampan.wire.filters import Filters
 
 PAGE = 20
@@ -180,10 +182,10 @@ class JobService:
     async def restore(self, name: str, spec: JobSpec, *, paused: bool) -> None:
         """Create a job from its definition, unless the name is taken."""
         if self._find(name) is None:
-            await self._ensure(name, spec, paused=paused)
+            await self._ensure(name, spec, paused=paused, is_restored=True)
 
     async def _ensure(
-        self, name: str, spec: JobSpec, *, paused: bool = False
+        self, name: str, spec: JobSpec, *, paused: bool = False, is_restored: bool = False
     ) -> tuple[JobRunner, bool]:
         """Return the job of this name and spec, and whether it is new. Raises AlreadyExists."""
         means, name, digest = self._means, check_name(name), hash_spec(spec)
@@ -194,6 +196,10 @@ class JobService:
                 if hash_spec(other.spec) != digest:  # anew: other versions hash other fields
                     raise AlreadyExists(f"job {name} exists with another spec")
                 return other, False
+            if not is_restored:
+                request = codec.decode(spec.container_spec, CreateRequest)
+                for feature in means.creator.features:
+                    await feature.check_template(request)
             now_ns = means.clock.now_ns()
             job = JobInfo(
                 random_id(), name, spec, digest, created_at_nano=now_ns, updated_at_nano=now_ns

@@ -6,7 +6,6 @@ instead. So the restriction follows the label through updates, undo, a restore a
 """
 
 import logging
-import os
 from collections.abc import Sequence
 from pathlib import Path
 
@@ -17,10 +16,13 @@ from sampan.engine.containers.create.mounts import MountPlan
 from sampan.engine.containers.features import ContainerFeature, RunSetting
 from sampan.engine.containers.record import Container, MountPoint
 from sampan.engine.containers.spec.user_namespace import Remapping
+from sampan.engine.sockets.excuses import SocketExcuses
 from sampan.engine.sockets.listening import SocketAccess, SocketListeners
+from sampan.engine.sockets.reach import check_reach, select_sockets
 from sampan.errors import SystemFailed
 from sampan.lib.labels import CONTAINER, SOCKET, check_labels
 from sampan.lib.log import fields
+from sampan.wire.containers import CreateRequest
 
 log = logging.getLogger(__name__)
 
@@ -28,6 +30,7 @@ log = logging.getLogger(__name__)
 class ContainerSockets(ContainerFeature, kw_only=True):
     listeners: SocketListeners
     remapping: Remapping
+    excuses: SocketExcuses
 
     async def admit(
         self,
@@ -39,10 +42,14 @@ class ContainerSockets(ContainerFeature, kw_only=True):
     ) -> tuple[Container, list[str]]:
         """Check a new container; return its record and warnings, given those of its binds."""
         if SOCKET in container.own_labels:  # its socket stands in for no missing one
-            return container, await self.check(container, plans)
-        return container, list(warnings)
+            warnings = await self._check_new(container, plans)
+        container, excused = await self.excuses.admit(container, plans, is_restored=is_restored)
+        return container, [*warnings, *excused]
 
-    async def check(self, container: Container, plans: Sequence[MountPlan]) -> list[str]:
+    async def check_template(self, request: CreateRequest) -> None:
+        await self.excuses.check_template(request)
+
+    async def _check_new(self, container: Container, plans: Sequence[MountPlan]) -> list[str]:
         """Check a new container that has the label, and return warnings. Raises InvalidArgument."""
         devices = [(plan.options or {}).get("device", "") for plan in plans]
         points = [plan.point for plan in plans]
@@ -56,6 +63,7 @@ class ContainerSockets(ContainerFeature, kw_only=True):
             return run
         check_labels(container.given_labels, CONTAINER)  # an older version has taken any level
         found = await self.workers.run(self._check, container, run.mounts, ())
+        await self.excuses.check_start(container, run.mounts)
         try:
             source = str(self._open(container)) if found else ""
         except OSError as error:
@@ -74,10 +82,8 @@ class ContainerSockets(ContainerFeature, kw_only=True):
         self, container: Container, points: Sequence[MountPoint], devices: Sequence[str]
     ) -> list[MountPoint]:
         """Return the mounts of the API's socket, if no other leads to it. Blocks."""
-        from sampan.engine.sockets.reach import check_reach  # few containers have the label
-
         full = [*self.listeners.full, *map(Path, DOCKER_SOCKETS)]
-        found = _select_sockets(points, full)
+        found = select_sockets(points, full)
         others = [one.source for one in points if one.type != "image" and one not in found]
         sources = [source for source in (*others, *devices) if source.startswith("/")]
         check_reach(container.host, sources, full, self.paths.exec_root)
@@ -119,10 +125,10 @@ class ContainerSockets(ContainerFeature, kw_only=True):
         """Mount the present socket at `point`, if that is a mount of one of ours. Blocks."""
         source, full = Path(point.source), self.listeners.full
         if SOCKET in container.own_labels:
-            if not _select_sockets([point], [*full, *map(Path, DOCKER_SOCKETS)]):
+            if not select_sockets([point], [*full, *map(Path, DOCKER_SOCKETS)]):
                 return
             source = self.listeners.folder / container.id
-        elif source.parent != self.listeners.folder and not _select_sockets([point], full):
+        elif source.parent != self.listeners.folder and not select_sockets([point], full):
             return
         from sampan.engine.sockets.remount import remount_socket
 
@@ -130,13 +136,3 @@ class ContainerSockets(ContainerFeature, kw_only=True):
             remount_socket(container.state.pid, source, point.destination, rw=point.rw)
         except OSError as error:
             log.warning(fields("socket.not_mounted_again", container=container.name, reason=error))
-
-
-def _select_sockets(points: Sequence[MountPoint], sockets: Sequence[Path]) -> list[MountPoint]:
-    """Return the binds of these sockets, and those where ours stands in for dockerd's. Blocks."""
-    paths = {os.path.realpath(path) for path in sockets}
-    return [
-        point
-        for point in points
-        if point.type == "bind" and (point.asked_source or os.path.realpath(point.source) in paths)
-    ]

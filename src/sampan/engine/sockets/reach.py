@@ -9,6 +9,7 @@ from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from pathlib import Path
 
+from sampan.engine.containers.record import MountPoint
 from sampan.errors import InvalidArgument
 from sampan.lib.labels import SOCKET
 from sampan.linux.mounts import list_mounts_below
@@ -40,12 +41,30 @@ def check_reach(
         raise FullSocketInReach("the processes that --pid shares")
     if wide := [name for name in _CAPABILITIES if name in added]:
         raise FullSocketInReach(f"--cap-add {wide[0]}")
-    guarded = [*sockets, exec_root, *([Path("/proc")] if "SYS_PTRACE" in added else [])]
+    guarded = [*sockets, Path("/proc")] if "SYS_PTRACE" in added else sockets
+    if source := find_open_mount(sources, guarded, exec_root):
+        raise FullSocketInReach(f"its mount of {source}")
+
+
+def find_open_mount(sources: Iterable[str], sockets: Sequence[Path], exec_root: Path) -> str:
+    """Return the first source that leads to a socket or into the exec root, or "". Blocks."""
+    guarded = [*sockets, exec_root]
     ways = _identify(way for path in map(Path.resolve, guarded) for way in (path, *path.parents))
     for source in sources:
         is_inside = Path(os.path.realpath(source)).is_relative_to(exec_root.resolve())
         if is_inside or ways & _identify(map(Path, (source, *list_mounts_below(Path(source))))):
-            raise FullSocketInReach(f"its mount of {source}")
+            return source
+    return ""
+
+
+def select_sockets(points: Sequence[MountPoint], sockets: Sequence[Path]) -> list[MountPoint]:
+    """Return the binds of these sockets, and those where ours stands in for dockerd's. Blocks."""
+    paths = {os.path.realpath(path) for path in sockets}
+    return [
+        point
+        for point in points
+        if point.type == "bind" and (point.asked_source or os.path.realpath(point.source) in paths)
+    ]
 
 
 def _identify(paths: Iterable[Path]) -> set[tuple[int, int]]:

@@ -14,11 +14,12 @@ from collections.abc import Mapping
 
 from aiohttp import web
 
+from sampan.engine.containers.registry import NoSuchContainer
 from sampan.engine.sockets.listening import SocketAccess
-from sampan.errors import Denied
+from sampan.errors import Denied, NotModified, SampanError
 from sampan.lib.labels import SOCKET_LEVELS
 from sampan.server.call import EngineCall
-from sampan.server.restricted.redaction import redact
+from sampan.server.restricted.redaction import redact, redact_error
 from sampan.server.routes import EngineRoute
 
 DISCOVER, WATCH, RESTART = SOCKET_LEVELS
@@ -68,6 +69,11 @@ def restrict(route: EngineRoute, path: str, access: SocketAccess) -> EngineRoute
         raise AboveLevel(f"{route.method} {path}", access, needed)
 
     async def handle(call: EngineCall) -> web.StreamResponse:
-        return redact(await route.handler(call))
+        try:
+            return redact(await route.handler(call))
+        except SampanError as error:
+            if needed != RESTART or isinstance(error, NoSuchContainer | NotModified):
+                raise
+            raise redact_error(error) from error
 
     return EngineRoute(route.method, route.template, handle)

@@ -1,8 +1,9 @@
 """Empty the members of a JSON answer that can hold environment variables or files.
 
 Commands count too, since Compose writes variables into them (`--requirepass ${PASSWORD}`), and so
-do the output of health checks and the options of log and volume drivers, which hold passwords.
-Members keep their types, so that clients can still decode them. Labels stay: proxies need them.
+do errors, which quote them, the output of health checks and the options of log and volume drivers.
+Members keep their types, so that clients can still decode them. Labels stay, since proxies need
+them, but for ours that holds the command of a dump.
 
 Streams are written by their handlers: those of events and logs look at `EngineCall.is_restricted`.
 """
@@ -12,14 +13,17 @@ from aiohttp import web
 from msgspec.structs import replace
 
 from sampan.engine.events import EngineEvent
+from sampan.errors import Internal, SampanError
+from sampan.lib.labels import BACKUP_DUMP, guess_key
 from sampan.server.call import JSON
+from sampan.server.errors import STATUS
 
 _HIDDEN = frozenset(
     {"Env", "HttpProxy", "HttpsProxy", "NoProxy"}
-    | {"Args", "Cmd", "Command", "Entrypoint", "OnBuild", "Test", "Output"}
+    | {"Args", "Cmd", "Command", "Entrypoint", "OnBuild", "Path", "Shell", "Test"}
+    | {"Output", "Err", "Error"}
 )
 _HIDDEN_IN = {"LogConfig": "Config", "LogDriver": "Options", "DriverConfig": "Options"}
-_NAMED_BY_USERS = frozenset({"Labels", "Networks"})  # their keys may be any word
 
 
 def redact(response: web.StreamResponse) -> web.StreamResponse:
@@ -39,14 +43,29 @@ def redact_event(event: EngineEvent) -> EngineEvent:
     verb, colon, _ = event.action.partition(":")
     action = f"{verb}: " if colon and verb.startswith("exec_") else event.action
     facts = {key: text for key, text in event.attributes.items() if key not in {"error", "reason"}}
+    _empty_dump_label(facts)
     return replace(event, action=action, attributes=facts)
+
+
+def redact_error(error: SampanError) -> SampanError:
+    """Return a failed start's error with the same status, and without its text."""
+    kind = next((kind for kind in type(error).__mro__ if kind in STATUS), Internal)
+    return kind("the request failed; only the full socket shows why")
+
+
+def _empty_dump_label(labels: dict[str, str]) -> None:
+    for key in labels:
+        if "dump" in key.lower() and guess_key(key) == BACKUP_DUMP:
+            labels[key] = ""
 
 
 def _empty_secrets(part: object, name: str = "") -> None:
     if isinstance(part, list):
         for each in part:
             _empty_secrets(each, name)
-    elif isinstance(part, dict) and name not in _NAMED_BY_USERS:
+    elif isinstance(part, dict) and name == "Labels":
+        _empty_dump_label(part)
+    elif isinstance(part, dict) and name != "Networks":  # whose keys may be any word
         options = "Options" if "Mountpoint" in part else _HIDDEN_IN.get(name)  # of a volume
         for key, value in part.items():
             if key in _HIDDEN or key == options:

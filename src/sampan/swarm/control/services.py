@@ -36,6 +36,7 @@ from sampan.swarm.orchestrator.scheduled import begin_run
 from sampan.swarm.orchestrator.tasks import is_serving
 from sampan.swarm.service_labels import (
     check_labels,
+    check_socket_gaps,
     find_scaling,
     get_schedule_text,
     keep_scaled_replicas,
@@ -77,6 +78,7 @@ class SwarmServices(Collaborator):
         spec = resolve_networks(tables, normalize_spec(spec, name=self.random_name()))
         check_spec(spec)
         check_labels(spec)
+        check_socket_gaps(spec)
         spec = keep_scaled_replicas(spec, None)
         if tables.find_named(Service, spec.Name) is not None:
             raise Taken(
@@ -116,6 +118,7 @@ class SwarmServices(Collaborator):
             raise Internal(f"unrecognized rollback option {rollback}")
         check_spec(wanted)
         check_labels(wanted)
+        check_socket_gaps(wanted, service.spec)
         while True:
             held = service.registry_auth
             if registry_auth_from == "previous-spec":

@@ -49,6 +49,7 @@ class World:
     async def restart(self, minute=0):
         await self.end()
         self.minute = minute or self.minute
+        self.features = ()
         verbs = dict.fromkeys(("registry", "workers", "clock", "creator", "starter"), self)
         means = JobMeans(
             **verbs,

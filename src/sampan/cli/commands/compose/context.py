@@ -101,6 +101,7 @@ class ComposeContext:
         Warnings are printed once. `complete` also reads the services' env files.
         """
         from sampan.compose.load.load import load_project
+        from sampan.compose.model.label_checks import list_deploy_warnings
         from sampan.lib.records import replace
 
         key = (tuple(names), needed, complete)
@@ -111,7 +112,7 @@ class ComposeContext:
                 project = replace(project, separator="_")
             self._projects[key] = project
             if len(self._projects) == 1:
-                for warning in self._projects[key].warnings:
+                for warning in (*project.warnings, *list_deploy_warnings(project)):
                     self.warn(warning)
         return self._projects[key]
 

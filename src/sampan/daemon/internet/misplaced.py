@@ -1,0 +1,60 @@
+"""Look in a project's files for a guard that stands where Compose passes it to no engine."""
+
+import os
+import stat
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from typing import Any
+
+from sampan.compose.load.text import read_yaml_text
+from sampan.compose.load.yamltree import YamlDocument, read_documents
+from sampan.compose.model.label_checks import find_misplaced_guard
+from sampan.errors import SampanError
+
+_MOST_BYTES = 1 << 20
+
+
+def read_misplaced_guard(files: Sequence[str], service: str) -> str:
+    """Return the key under which the service has a misplaced guard, or "". Blocks.
+
+    The files are read as they stand, without `include`, `extends` and variables. One that is
+    missing or broken says nothing: the client may have been on another machine.
+    """
+    place = ""
+    for name in files:
+        with suppress(OSError, ValueError, SampanError):
+            for document in read_documents(read_yaml_text(_read_plain_file(name), name), name):
+                if _resets(document, service):
+                    place = ""
+                place = _find_in_tree(document.tree, service) or place
+    return place
+
+
+def _read_plain_file(name: str) -> bytes:
+    """Return a regular file's content; nothing for a device, a pipe or a huge file."""
+    held = os.open(name, os.O_PATH | os.O_CLOEXEC)
+    try:
+        facts = os.fstat(held)
+        if not stat.S_ISREG(facts.st_mode) or facts.st_size > _MOST_BYTES:
+            return b""
+        with open(f"/proc/self/fd/{held}", "rb") as file:  # noqa: PTH123
+            return file.read(facts.st_size)
+    finally:
+        os.close(held)
+
+
+def _resets(document: YamlDocument, service: str) -> bool:
+    labels = ("services", service, "deploy", "labels")
+    return any(tuple(path[:4]) == labels[: len(path)] for path in document.resets)
+
+
+def _find_in_tree(tree: object, service: str) -> str:
+    written = _get_mapping(_get_mapping(tree, "services"), service)
+    labels = _get_mapping(written, "deploy").get("labels")
+    keys = [str(entry) for entry in labels] if isinstance(labels, list | dict) else []
+    return find_misplaced_guard([key.partition("=")[0] for key in keys], written)
+
+
+def _get_mapping(tree: object, key: str) -> Mapping[str, Any]:
+    value = tree.get(key) if isinstance(tree, dict) else None
+    return value if isinstance(value, dict) else {}

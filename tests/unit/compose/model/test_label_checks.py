@@ -1,0 +1,88 @@
+"""Settings of ours in the wrong place of a Compose file count, or get a warning."""
+
+import os
+
+import pytest
+
+from sampan.compose.load.load import LoadOptions, load_project
+from sampan.compose.model.label_checks import list_deploy_warnings, mark_misplaced_guard
+from sampan.compose.model.updates import read_update_settings
+from sampan.daemon.internet.misplaced import read_misplaced_guard
+from sampan.lib.labels import MISPLACED, list_near_guards
+
+
+@pytest.fixture
+def load(tmp_path):
+    def write_and_load(*lines):
+        service = "".join(f"    {line}\n" for line in ("image: web", *lines))
+        (tmp_path / "compose.yaml").write_text(f"name: shop\nservices:\n  web:\n{service}")
+        return load_project(LoadOptions(files=[str(tmp_path / "compose.yaml")]))
+
+    return write_and_load
+
+
+@pytest.mark.parametrize(
+    ("lines", "settings"),
+    [
+        (["x-sampan.update: rolling"], {"order": "rolling"}),
+        (["x-sampan.update: {drain: 5s}"], {"drain": "5s"}),
+        (["x-sampan: {update.snapshot: true}"], {"snapshot": "true"}),
+        (
+            ["x-sampan: {update: rolling}", "x-sampan.update.snapshot: no"],
+            {"order": "rolling", "snapshot": "false"},
+        ),
+    ],
+)
+def test_a_path_that_is_written_as_one_key_counts(load, lines, settings):
+    project = load(*lines)
+    assert read_update_settings(project, project.services["web"]) == settings
+    assert not project.warnings
+
+
+@pytest.mark.parametrize("key", ["x-sampan.updte", "x-sampan-update", "x-sampam.update"])
+def test_a_slip_in_such_a_key_gets_a_warning(load, key):
+    (warning,) = load(f"{key}: rolling").warnings
+    assert "did you mean" in warning
+
+
+def test_our_labels_under_deploy_get_a_warning(load):
+    project = load("deploy: {labels: {org.sampan.domain: shop.test, traefik.enable: 'true'}}")
+    (warning,) = list_deploy_warnings(project)
+    assert "org.sampan.domain has no effect under deploy.labels" in warning
+    assert mark_misplaced_guard(project, project.services["web"]) == {}
+
+
+@pytest.mark.parametrize(
+    ("line", "place"),
+    [
+        ("deploy: {labels: {org.sampan.socket: watch}}", "deploy.labels"),
+        ("deploy: {labels: ['org.sampan.socket: watch']}", "deploy.labels"),
+        ("x-sampan.socket: watch", "x-sampan"),
+    ],
+)
+def test_the_client_and_the_engine_both_find_a_misplaced_guard(load, tmp_path, line, place):
+    project = load(line)
+    assert mark_misplaced_guard(project, project.services["web"]) == {MISPLACED: place}
+    assert read_misplaced_guard([str(tmp_path / "compose.yaml")], "web") == place
+
+
+def test_files_that_are_odd_or_take_the_guard_back_show_none(load, tmp_path):
+    load("deploy: {labels: {org.sampan.socket: watch}}")
+    (tmp_path / "reset").write_text("services: {web: {deploy: !reset null}}")
+    (tmp_path / "broken").write_text("services: [")
+    os.mkfifo(tmp_path / "pipe")
+    names = ("compose.yaml", "reset", "broken", "pipe", "missing")
+    assert read_misplaced_guard([str(tmp_path / name) for name in names], "web") == ""
+
+
+def test_a_guard_is_known_in_any_spelling_and_other_labels_are_left_alone():
+    near = [
+        *("org.sampan_socket", "org.sampan-socket", "orgsampan.socket", "org:sampan:socket"),
+        *("org.sampan.socket: discover", "org.sampan.socket discover", '"org.sampan.socket'),
+        *("org.sampan.docker-socket", "org.sampan.socket.level", "ogr_sampan_socket"),
+    ]
+    others = [
+        *("org.sampan.socket", "ORG.SAMPAN.SOCKET", "org.sampan.domain", "com.company.socket"),
+        *("traefik.http.routers.sampan-socket.rule", "com.sample.socket", "org.sampan.backup"),
+    ]
+    assert list_near_guards(dict.fromkeys([*near, *others], "")) == near
