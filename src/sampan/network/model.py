@@ -12,6 +12,7 @@ from pathlib import Path
 from msgspec import Struct, field
 
 from sampan.errors import Denied, InvalidArgument, NotFound
+from sampan.lib.labels import BACKUP_TRIAL
 
 BRIDGE, HOST, NONE = "bridge", "host", "none"
 MACVLAN, IPVLAN = "macvlan", "ipvlan"
@@ -214,6 +215,14 @@ class LocalNetwork(Struct, frozen=True):
         """Return whether this IP version has the gateway mode `isolated`."""
         option = OPTION_GATEWAY_MODES[version == 6]
         return self.driver == BRIDGE and self.options.get(option) == "isolated"
+
+    @property
+    def is_sealed_copy(self) -> bool:
+        """True for the restore test's copy of a network. The host has no address or route there,
+        so it may have its original's subnet.
+        """
+        is_sealed = self.internal and self.is_host_isolated(4) and self.is_host_isolated(6)
+        return is_sealed and BACKUP_TRIAL in self.labels
 
     def is_host_unaddressed(self, version: int) -> bool:
         """Return whether the bridge gets no address of this IP version."""

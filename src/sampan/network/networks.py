@@ -82,6 +82,6 @@ class NetworkTable:
         return [
             ip_network(pool.subnet)
             for network in self._networks.values()
-            if network.id != without and not network.config_only
+            if network.id != without and not (network.config_only or network.is_sealed_copy)
             for pool in network.live_pools
         ]

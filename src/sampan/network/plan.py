@@ -145,7 +145,7 @@ def plan_network(
     pools = [_normalise(pool, default_pools, taken) for pool in spec.pools if pool.subnet]
     asked = replace(network, pools=tuple(pools))
     for pool in asked.live_pools:
-        if find_overlap(ip_network(pool.subnet), ours):
+        if find_overlap(ip_network(pool.subnet), ours) and not network.is_sealed_copy:
             raise Denied("invalid pool request: Pool overlaps with other one on this address space")
     versions = {ip_network(pool.subnet).version for pool in asked.live_pools}
     pools = [

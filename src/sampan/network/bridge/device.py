@@ -102,6 +102,8 @@ def ensure_bridge(
     # keeps containers from using it in the other direction
     local = "1" if guarded else "0"
     ensure_sysctl(f"{settings}/{network.bridge_name}/route_localnet", local)
+    if network.is_sealed_copy:  # or the host would answer there for the original's gateway
+        ensure_sysctl(f"{settings}/{network.bridge_name}/arp_ignore", "8")
     return link.index
 
 
@@ -163,5 +165,6 @@ def describe_bridge_rules(network: LocalNetwork) -> BridgeRules:
         masquerade=network.get_flag(OPTION_MASQUERADE, default=True),
         source=network.options.get(OPTION_SOURCES[0], ""),
         source6=network.options.get(OPTION_SOURCES[1], ""),
+        sealed=network.is_sealed_copy,
         trusted=list_trusted_interfaces(network.options),
     )

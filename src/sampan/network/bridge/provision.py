@@ -207,7 +207,7 @@ class Provisioner:
 
     def list_warnings(self, network: LocalNetwork) -> list[str]:
         """Return a warning for each subnet of a bridge that another interface of the host has."""
-        if network.driver != BRIDGE:
+        if network.driver != BRIDGE or network.is_sealed_copy:
             return []
         return [
             f"subnet {pool.subnet} overlaps with {entry.network} of the host's interface "

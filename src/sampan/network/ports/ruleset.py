@@ -9,6 +9,7 @@
     set links     { addr . addr . proto . port }   open between containers that are closed otherwise
     guard        raw prerouting   containers neither reach nor pose as loopback (route_localnet!)
     prerouting, output            to local addresses: addrports, then ports
+    input                         nothing from the set `sealed`, whose subnets may be others' too
     postrouting                   loopback clients, hairpin, the way out: masquerade
     forward                       other machines' packets for loopback, from internal bridges,
                                   between others, unpublished ports: drop
@@ -39,6 +40,7 @@ delete table {ip} {table}
 table {ip} {table} {{
   set bridges {{ typeof iifname; }}
   set internal {{ typeof iifname; }}
+  set sealed {{ typeof iifname; }}
   set intra {{ type ifname . ifname; }}
   set subnets {{ typeof {ip} saddr; flags interval; }}
   map ports {{ type inet_proto . inet_service : {address} . inet_service; }}
@@ -64,6 +66,10 @@ table {ip} {table} {{
   chain output {{
     type nat hook output priority -100; policy accept;
     fib daddr type local jump publish
+  }}
+  chain input {{
+    type filter hook input priority filter; policy accept;
+    iifname @sealed drop
   }}
   chain postrouting {{
     type nat hook postrouting priority srcnat; policy accept;
@@ -117,6 +123,7 @@ class BridgeRules(Struct, frozen=True):
     subnet: str = ""
     subnet6: str = ""
     internal: bool = False  # nothing in, nothing out
+    sealed: bool = False  # nothing to the host either
     icc: bool = True  # containers of the bridge may talk to each other
     masquerade: bool = True
     source: str = ""  # the host's address for what goes out; "": that of the way it takes
@@ -177,6 +184,8 @@ def render_bridge_elements(family: Family, table: str, verb: str, bridge: Bridge
     found = [("bridges", name)]
     if bridge.internal:
         found.append(("internal", name))
+    if bridge.sealed:
+        found.append(("sealed", name))
     if bridge.icc:
         found.append(("intra", f"{name} . {name}"))
     if bridge.masquerade and subnet and not bridge.internal:
