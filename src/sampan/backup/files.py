@@ -153,7 +153,8 @@ class FileRestorer:
         elif kept := placing.put_tree(self._session.work, place, target, replace=True):
             self._move_back(tree, kept, target)
             self._tell_kept(kept)
-        send(text=f"Restored {tree.title}")
+        is_copy = tree.engine_file and str(target) != tree.path
+        send(text=f"Restored {tree.title} as {target}" if is_copy else f"Restored {tree.title}")
 
     def _move_back(self, tree: SavedTree, kept: Path, target: Path) -> None:
         """Move the paths that backups leave out from the former content into the restored one."""

@@ -1,12 +1,23 @@
 """Plan a backup: measure its sources, and group them by what must be saved as of one moment."""
 
-import os
-
-from sampan.backup.model import BackupIndex, SavedGroup, SavedTree, select_outermost
+from sampan.backup.model import BackupIndex, SavedGroup, SavedServer, SavedTree, select_outermost
+from sampan.backup.output import send
 from sampan.backup.parents import note_parents
 from sampan.backup.scanning import rescan
-from sampan.engine.backups.model import ENGINE_FILES
-from sampan.engine.backups.sources import PROJECT, DataSource, EngineData, is_within
+from sampan.backup.server import list_swarm_gaps, plan_engine_files
+from sampan.client.api import Client
+from sampan.engine.backups.model import BackupSettings
+from sampan.engine.backups.project_files import list_site_files
+from sampan.engine.backups.sources import (
+    ELSEWHERE,
+    EXCLUDED,
+    PROJECT,
+    DataSource,
+    EngineData,
+    explain_idle_dumps,
+    is_within,
+    list_sources,
+)
 
 MOST_UNASKED_BYTES = 10 * 10**9
 
@@ -38,11 +49,52 @@ def plan_index(engine: EngineData, sources: list[DataSource]) -> BackupIndex:
                 note_parents(index.parents, name)
     index.groups = [SavedGroup(name="", trees=select_outermost(trees))]
     index.groups = _join_groups(index, engine)
-    paths = {name: os.path.realpath(f"{engine.data_root}/{name}") for name in ENGINE_FILES}
-    own = [SavedTree(path=path, stored=path, engine_file=name) for name, path in paths.items()]
-    if own := [tree for tree in own if rescan(tree) and tree.entries]:
-        index.groups.append(SavedGroup(name="the engine's files", trees=own))
+    if own := plan_engine_files(engine):
+        index.groups.append(SavedGroup(name="the engine", trees=own))
+    folder = engine.server.domains_folder
+    index.server = SavedServer(
+        guards=engine.server.guards, domains_folder=folder, site_files=list_site_files(folder)
+    )
     return index
+
+
+def list_plan(
+    client: Client, engine: EngineData, settings: BackupSettings
+) -> list[dict[str, object]]:
+    """Return the rows of `backup --dry-run`, and send its warnings."""
+    rows = []
+    sources = list_sources(engine, settings)
+    own = plan_engine_files(engine)
+    for source in sources:
+        is_measured = not source.lack and source.left_out in {"", EXCLUDED}
+        tree = measure_source(source, is_whole=True) if is_measured else None
+        rows.append(_make_row(source, tree))
+    rows += [_make_row(DataSource(path=tree.path, users={"the engine"}), tree) for tree in own]
+    warn_of_gaps(client, engine, sources, own)
+    return rows
+
+
+def _make_row(source: DataSource, tree: SavedTree | None) -> dict[str, object]:
+    return {
+        "Name": source.title,
+        "Size": tree.size_bytes if tree else None,
+        "Users": sorted(source.users),
+        "LeftOut": source.left_out,
+        "Lack": "" if source.left_out else source.lack,
+        "Excluded": [] if source.left_out else source.excluded,
+    }
+
+
+def warn_of_gaps(
+    client: Client, engine: EngineData, sources: list[DataSource], trees: list[SavedTree]
+) -> None:
+    """Name what an owner may expect in a backup, although it is complete without."""
+    gaps = explain_idle_dumps(engine) + list_swarm_gaps(client, trees)
+    for source in sources:
+        if source.left_out == ELSEWHERE:
+            gaps.append(f"{source.path} isn't on this machine, so only its containers are saved")
+    for gap in gaps:
+        send(warning=f"Warning: {gap}")
 
 
 def _rank_name(name: str) -> tuple[bool, bool, str]:

@@ -7,6 +7,7 @@ the Engine API at SOCKET like any client, and answers in lines (output.py), last
 
 import os
 import secrets
+import shlex
 import signal
 import sys
 import threading
@@ -18,11 +19,11 @@ from msgspec.structs import replace
 from sampan.backup import trial
 from sampan.backup.files import FileRestorer
 from sampan.backup.first_release import convert_objects
-from sampan.backup.groups import measure_source
+from sampan.backup.groups import list_plan
 from sampan.backup.model import BackupIndex
 from sampan.backup.output import StepCounter, send
 from sampan.backup.restic import Restic
-from sampan.backup.restoring import EngineRestorer, select_project
+from sampan.backup.restoring import EngineRestorer, restore_swarm, select_project
 from sampan.backup.retention import select_backups
 from sampan.backup.saving import BackupWriter
 from sampan.backup.session import BackupSession, explain, locate_data
@@ -31,8 +32,8 @@ from sampan.client.api import Client
 from sampan.client.transport import EngineAddress
 from sampan.engine.backups import model
 from sampan.engine.backups.model import BackupSettings, JobOutcome, read_record, write_record
-from sampan.engine.backups.sources import EXCLUDED, DataSource, list_sources
 from sampan.errors import InvalidArgument, NotFound, SampanError, Unavailable
+from sampan.lib.go.gotime import parse_ns
 
 
 class BackupJob:
@@ -112,30 +113,47 @@ class BackupJob:
         self._outcome = BackupWriter(session, snapshots).save()
 
     def _plan(self) -> None:
-        settings, engine, rows = self._read_settings(), locate_data(self._client), []
+        settings = self._read_settings()
+        engine = locate_data(self._client)
         check_places(settings, self._request.settings, engine)
-        for one in list_sources(engine, settings):
-            size_bytes = (
-                measure_source(one, is_whole=True).size_bytes if _is_measurable(one) else None
-            )
-            row = {"Name": one.title, "Size": size_bytes, "Users": sorted(one.users)}
-            rows.append(row | {"LeftOut": one.left_out, "Lack": "" if one.left_out else one.lack})
-            rows[-1]["Excluded"] = [] if one.left_out else one.excluded
-        send(listing=rows)
+        send(listing=list_plan(self._client, engine, settings))
+
+    def _recall(self) -> None:
+        """Tell what this engine's last backup has, and when the last complete one was made."""
+        session = self._open()
+        backups = select_backups(session.restic.list_snapshots())
+        backups = [backup for backup in backups if backup.hostname == session.restic.host]
+        if not backups:
+            return
+        trees = session.read_index(backups[-1].id)[1].trees
+        trees = [part for tree in trees if not tree.flaw for part in (tree, *tree.inner)]
+        self._outcome = JobOutcome(saved=[tree.volume or tree.path for tree in trees])
+        for backup in backups:
+            if backup.facts["problems"] == "0":
+                run = model.BackupRun("save", "complete", parse_ns(backup.time), backup.short_id)
+                self._outcome = replace(self._outcome, last_good=run)
 
     def _restore(self) -> None:
-        (session, index), request = self._open_backup(), self._request
+        session, index = self._open_backup()
+        request = self._request
         send(text=f"Restoring from backup {self._outcome.backup}")
         convert_objects(session, index, containers=not request.target)
         if request.target:
             FileRestorer(session, index, request).restore_target()
             return
+        if request.swarm:
+            restore_swarm(session, index)
+            return
         if request.project:
             select_project(index, request.project)
         elif index.settings and not self._file.exists():
             write_record(self._file, index.settings)  # `--to` goes on with them
-            send(text="To go on with backups, run `sampan backup --to REPOSITORY --key-file FILE`")
         EngineRestorer(session, index, request).restore()
+        if not read_record(self._file, BackupSettings).repository:
+            place = session.settings.repository
+            place = shlex.quote(place) if place.startswith("/") else "REPOSITORY"
+            command = f"sampan backup --to {place} --key-file FILE"
+            send(text=f"This engine makes no backups yet. To go on with them, run `{command}`")
 
     def _test(self) -> None:
         session, index = self._open_backup()
@@ -174,10 +192,6 @@ class BackupJob:
             for one in reversed(found)
         ]
         send(listing={"Backups": backups, "Next": state.due_ns // 10**9, "Failure": state.failure})
-
-
-def _is_measurable(source: DataSource) -> bool:
-    return not source.lack and source.left_out in {"", EXCLUDED}
 
 
 def _end_with_daemon() -> None:

@@ -4,7 +4,7 @@ A backup is several restic snapshots. The last one holds the `BackupIndex`, whic
 it is the commit point, and a later backup removes the snapshots that no index names.
 """
 
-from msgspec import Raw, Struct
+from msgspec import Raw, Struct, field
 from msgspec.structs import replace
 
 from sampan.engine.backups.model import BackupSettings
@@ -13,7 +13,7 @@ from sampan.engine.definitions.model import EngineDefinitions
 
 
 class SavedTree(Struct, kw_only=True, omit_defaults=True, eq=False):
-    """A volume's folder, a file or folder of the host, or one of `ENGINE_FILES`.
+    """A volume's folder, a file or folder of the host, or an engine's file (server.py).
 
     `stored` is its path in `snapshot`, and `excluded` has the ends of the paths that are left out.
     `inner` are the mounts and project files inside it. The figures and `sign` are those of a
@@ -72,6 +72,14 @@ class SavedGroup(Struct, kw_only=True):
     containers: list[Raw] = []  # version 1
 
 
+class SavedServer(Struct, kw_only=True):
+    """The saved engine's guarding settings, and the names in its domains' folder."""
+
+    guards: dict[str, str] = {}
+    domains_folder: str = ""
+    site_files: list[str] = []
+
+
 class BackupIndex(Struct, kw_only=True):
     """Snapshots are by image id and by container name, and `problems` by their subjects.
 
@@ -91,6 +99,7 @@ class BackupIndex(Struct, kw_only=True):
     parents: dict[str, SavedParent] = {}
     problems: dict[str, str] = {}
     settings: BackupSettings | None = None  # without repository, key and credentials
+    server: SavedServer = field(default_factory=SavedServer)
     volumes: list[Raw] = []  # version 1, as are the next two
     networks: list[Raw] = []
     default_runtime: str = ""

@@ -200,17 +200,20 @@ class Restic:
         watch: Watch,
         show: Callable[[int], None],
     ) -> ResticReading:
-        """Make a snapshot of paths that don't lie in one another. `show` gets the bytes read."""
+        """Make a snapshot of the paths. `show` gets the bytes read."""
         reading, known, rest = ResticReading(), set(paths), b""
 
-        def find_path(item: str) -> str:
-            while item and item not in known:
+        def list_above(item: str) -> list[str]:
+            above = []
+            while item:
+                if item in known:
+                    above.append(item)
                 item = item.rpartition("/")[0]
-            return item
+            return above
 
         def note_unread(line: _Line) -> None:
             if line.during != "scan":  # the reading meets these errors again
-                for path in [find_path(line.item)] if find_path(line.item) else paths:
+                for path in list_above(line.item) or paths:
                     name = line.item.removeprefix(path)[-200:] or "/"
                     reading.errors.setdefault(path, f"{name} wasn't read: {_explain(line)}")
 
@@ -222,7 +225,7 @@ class Restic:
                 *lines, rest = (rest + chunk).split(b"\n")
                 for line in map(_decode, lines):
                     if line.message_type == "verbose_status":
-                        reading.entries[find_path(line.item)] += 1
+                        reading.entries.update(list_above(line.item))
                     elif line.bytes_done:
                         show(line.bytes_done)
                     reading.snapshot = line.snapshot_id[:8] or reading.snapshot

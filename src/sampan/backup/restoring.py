@@ -5,17 +5,21 @@ costs only what depends on it: a container whose data is missing is created, but
 """
 
 import os
+import shutil
 import time
 from contextlib import suppress
+from pathlib import Path
 
 from msgspec.structs import replace
 
+from sampan.backup import server
 from sampan.backup.files import FileRestorer
 from sampan.backup.model import BackupIndex, select_outermost
 from sampan.backup.output import send
 from sampan.backup.parents import LinkRefused, make_parents
 from sampan.backup.scanning import scan_tree
-from sampan.backup.session import BackupSession
+from sampan.backup.session import BackupSession, locate_data
+from sampan.backup.staging import fetch_trees
 from sampan.engine.backups.model import BackupRequest
 from sampan.engine.backups.sources import (
     PROJECT,
@@ -61,16 +65,56 @@ def select_project(index: BackupIndex, project: str) -> None:
         group.trees = select_outermost(own)
 
 
+def restore_swarm(session: BackupSession, index: BackupIndex) -> None:
+    """Give an engine that is in no swarm a saved manager's snapshot and keys."""
+    trees = server.take_trees(index, server.SWARM_COPY)
+    if not trees:
+        raise NotFound("the backup has no swarm", hint="only a manager's backup has one")
+    folder = Path(locate_data(session.client).data_root, "swarm")
+    is_member = session.client.get("/info")["Swarm"]["LocalNodeState"] != "inactive"
+    if is_member or (folder / "state.json").exists():
+        raise Conflict("this engine is in a swarm, or has the files of one")
+    places = fetch_trees(session, [(tree, folder) for tree in trees], reached=())
+    names = [tree.engine_file.removeprefix(server.SWARM_COPY) for tree in trees]
+    folder.mkdir(0o700, exist_ok=True)
+    (folder / "backups").mkdir(0o700, exist_ok=True)
+    for name, place in sorted(zip(names, places, strict=True)):  # state.json comes last
+        shutil.move(place, folder / name)
+    send(
+        text="Restored the swarm's last snapshot and keys. If all its managers are lost, restart "
+        "the engine and run `sampan swarm init --force-new-cluster --advertise-addr ADDRESS`"
+    )
+
+
 class EngineRestorer:
     def __init__(self, session: BackupSession, index: BackupIndex, request: BackupRequest) -> None:
-        self._session, self._index, self._wanted = session, index, index.definitions
+        self._session = session
+        self._index = index
+        self._request = request
+        self._wanted = index.definitions
+        self._engine = locate_data(session.client)
         self._files = FileRestorer(session, index, request)
-        if request.replace:
-            self._files.check_replaceable()
 
     def restore(self) -> None:
         """Restore all that the engine lacks, and start the containers that were running."""
-        session, wanted = self._session, self._wanted
+        self._restore_config()
+        if not self._request.unguarded:
+            server.check_guards(self._index, self._engine)
+        if server.take_trees(self._index, server.SWARM_COPY):
+            send(text="The backup also has a swarm, which `sampan restore --swarm` restores")
+        if self._request.replace:
+            self._files.check_replaceable()
+        self._restore_objects()
+
+    def _restore_config(self) -> None:
+        """Restore daemon.json as a copy in the backups' folder."""
+        if trees := server.take_trees(self._index, server.CONFIG_COPY):
+            Path(self._engine.data_root, server.CONFIG_COPY).unlink(missing_ok=True)
+            self._files.restore_trees(trees)
+
+    def _restore_objects(self) -> None:
+        session = self._session
+        wanted = self._wanted
         groups = [group for group in self._index.groups if group.trees]
         session.steps.total = len(groups) + 2
         for group in groups:
@@ -91,6 +135,8 @@ class EngineRestorer:
                 # `_has_data` keeps the container from starting.
                 with session.attempt(name), suppress(LinkRefused):
                     make_parents(self._index.parents, name, any_other=False)
+        with session.attempt("the files of domains"):
+            server.adopt_site_files(self._index, self._engine.server.domains_folder)
         due = []
         for one in order_to_create(wanted.Containers):
             with session.attempt(f"container {one.Name}"):
@@ -117,7 +163,13 @@ class EngineRestorer:
         """Start the container, and wait for its health if a service depends on that."""
         session, name, labels = self._session, container.Name, container.Request.Labels or {}
         if missing := self._find_missing(container.Mounts):
-            raise Conflict(f"not started, since the data of {missing} is missing")
+            problem = f"not started, since the data of {missing} is missing"
+            if missing.startswith("/") and not os.path.lexists(missing):
+                problem += f" (if it may be empty: mkdir -p {missing}; sampan start {name})"
+            raise Conflict(problem)
+        folder = self._engine.server.domains_folder
+        if missing := server.find_missing_site_file(self._index, container, folder):
+            raise Conflict(f"not started, since its site would be served without {missing}")
         session.client.post(f"/containers/{name}/start")
         if container.Paused:
             session.client.post(f"/containers/{name}/pause")

@@ -20,7 +20,7 @@ from msgspec.structs import replace
 
 from sampan.backup import retention
 from sampan.backup.dumps import read_dump
-from sampan.backup.groups import plan_index
+from sampan.backup.groups import plan_index, warn_of_gaps
 from sampan.backup.model import SavedGroup, SavedTree
 from sampan.backup.output import send
 from sampan.backup.parents import hold_folder
@@ -54,6 +54,7 @@ class BackupWriter:
         }
         self._sources = list_sources(engine, session.settings)
         self._index = plan_index(engine, self._sources)
+        warn_of_gaps(session.client, engine, self._sources, self._index.trees)
         mounts = (mount for user in engine.users for mount in user.mounts if mount.RW)
         self._written = {tree.path for one in mounts if (tree := self._index.find_tree(one.Source))}
         self._paused: set[str] = set()  # the groups whose definitions are of their files' moment

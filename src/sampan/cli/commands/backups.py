@@ -11,12 +11,17 @@ from sampan.cli.hints import Any
 from sampan.cli.human import format_age, format_local_time, format_size, parse_seconds
 from sampan.cli.output import align
 from sampan.errors import SampanError
+from sampan.lib.features import BACKUP_CHOICES, BACKUP_FILES, BACKUPS
 from sampan.lib.jsontext import encode
 from sampan.lib.text.flags import Flag, Flags
 
 _SERVERS = ("sftp:", "s3:", "rest:", "b2:", "azure:", "gs:")
 _CREDENTIALS = ("AWS_", "B2_", "AZURE_", "GOOGLE_", "RESTIC_REST_", "RESTIC_CACERT")
 _STORED = ("schedule", "timezone", "keep", "max-pause", "max-dump", "webhook")
+_FEATURES = {
+    **dict.fromkeys(("include", "exclude", "max-dump", "dry-run", "project"), BACKUP_CHOICES),
+    **dict.fromkeys(("swarm", "unguarded"), BACKUP_FILES),
+}
 _LOGGED_LINES = 10  # of progress, of which one is printed where no terminal shows them
 
 
@@ -50,9 +55,23 @@ def _read_settings(context: Context, flags: Flags) -> dict[str, object]:
     return given
 
 
+def _require_features(context: Context, flags: Flags, target: str) -> None:
+    """Refuse a command that an older engine would misread."""
+    client = context.client
+    client.require(BACKUPS, "backups")
+    for name, feature in _FEATURES.items():
+        if flags.given(name):
+            client.require(feature, f"--{name}")
+    if target.startswith("/") or flags.text("as").startswith(("/", ".", "~")):
+        client.require(BACKUP_CHOICES, "restoring a path")
+    if flags.text("as").endswith("/"):
+        client.require(BACKUP_FILES, "restoring into a folder")
+
+
 def _run_job(context: Context, flags: Flags, kind: str, **request: object) -> Any:
     """Run a job and print its messages; return its listing, if it has one."""
     body = {"settings": _read_settings(context, flags), "backup": flags.text("backup"), **request}
+    _require_features(context, flags, str(request.get("target", "")))
     answer = context.client.post_raw(f"/backups/{kind}", body={**body, "progress": True})
     listing, shown, is_terminal = None, 0, sys.stderr.isatty()
     for message in context.client.objects(answer):
@@ -126,11 +145,14 @@ def run_restore(context: Context, flags: Flags, names: list[str]) -> None:
         raise Exit(1, "--as needs a VOLUME or PATH, and --replace one of these or --project")
     if flags.given("project") and (target or not project or flags.given("dump")):
         raise Exit(1, "--project needs a name, and takes no VOLUME, PATH or --dump")
+    if flags.on("swarm") and (target or project or flags.given("dump")):
+        raise Exit(1, "--swarm takes no VOLUME, PATH, --project or --dump")
     if not flags.given("dump"):
         slash = "/" if rename.endswith("/") else ""  # it names a folder, as with `cp`
         rename = os.path.abspath(rename) if rename and target[0] == "/" else _complete_name(rename)
         rename += slash
         wishes = {"target": target, "project": project, "rename": rename, "replace": replace}
+        wishes |= {"swarm": flags.on("swarm"), "unguarded": flags.on("unguarded")}
         _run_job(context, flags, "restore", **wishes)
     elif names or sys.stdout.isatty():
         raise Exit(1, "--dump takes no VOLUME, and its output must go to a file or a pipe")
@@ -172,5 +194,7 @@ RESTORE = Command(
         Flag("--project string", "Restore only this Compose project"),
         Flag("--replace", "Replace existing data, and keep it aside"),
         Flag("--dump string", "Write the database dump of this container to STDOUT"),
+        Flag("--swarm", "Restore only a manager's snapshot and keys of its swarm"),
+        Flag("--unguarded", "Restore although this engine lacks publish-mode or userns-remap"),
     ),
 )

@@ -1,13 +1,16 @@
 """Tell where the engine's data is, and how well the backups cover it, without calling restic."""
 
+from collections.abc import Callable
+
 from msgspec import Struct
 
-from sampan.engine.backups.model import BackupRun
+from sampan.engine.backups.model import BackupRun, ServerSetup
 from sampan.engine.backups.results import BackupResults
 from sampan.engine.backups.sources import (
     EXCLUDED,
     DataUser,
     EngineData,
+    explain_idle_dumps,
     list_job_mounts,
     list_sources,
 )
@@ -18,8 +21,9 @@ from sampan.engine.definitions.model import JobDefinition
 from sampan.engine.jobs.store import JobStore
 from sampan.engine.volumes import Volumes, view
 from sampan.errors import Unavailable
-from sampan.lib.labels import BACKUP_TRIAL, read_labels
+from sampan.lib.labels import BACKUP_DUMP, BACKUP_TRIAL, read_labels
 from sampan.lib.structs import Collaborator
+from sampan.wire.recorder.records import Advice
 
 _ANSWER_S = 10
 
@@ -35,7 +39,10 @@ class UnsavedData(Struct, frozen=True):
 
 
 class BackupStatus(Struct, frozen=True):
-    """`due_ns` is 0 without a schedule, `running` the kind of the job, `runs` oldest first."""
+    """`due_ns` is 0 without a schedule, `running` the kind of the job, `runs` oldest first.
+
+    Unless the last backup `is_known`, `last_good` and `unsaved` say nothing about it.
+    """
 
     has_repository: bool
     due_ns: int
@@ -43,12 +50,14 @@ class BackupStatus(Struct, frozen=True):
     last_good: BackupRun | None
     runs: list[BackupRun]
     unsaved: list[UnsavedData]
+    is_known: bool = True
 
 
 class BackupCoverage(Collaborator, kw_only=True):
     results: BackupResults
     volumes: Volumes
     jobs: JobStore
+    describe_server: Callable[[], ServerSetup] = ServerSetup
 
     async def locate_data(self) -> EngineData:
         """Return the volumes and the users of data, without those of a restore test."""
@@ -65,7 +74,14 @@ class BackupCoverage(Collaborator, kw_only=True):
             [view(one) for one in volumes if BACKUP_TRIAL not in one.labels],
             users + list(map(_describe_job, jobs)),
             str(self.results.paths.exec_root),
+            self.describe_server(),
         )
+
+    async def advise(self) -> list[Advice]:
+        """Return what `status` mentions about the backups, besides the data that they lack."""
+        if not (await self.results.read_settings()).repository:
+            return []
+        return list(map(Advice, explain_idle_dumps(await self.locate_data())))
 
     async def describe(self) -> BackupStatus:
         """Return the status. This looks at each bind mount's source, but walks no tree."""
@@ -78,7 +94,8 @@ class BackupCoverage(Collaborator, kw_only=True):
             )
         except TimeoutError:
             raise Unavailable("a mounted folder doesn't answer") from None
-        saved = set(state.saved)
+        is_known = state.knows_last_backup or not settings.repository
+        saved = set(state.saved) if is_known else {source.name for source in sources}
         unsaved = [
             UnsavedData(
                 one.name,
@@ -97,10 +114,12 @@ class BackupCoverage(Collaborator, kw_only=True):
             state.last_good,
             state.runs,
             unsaved,
+            is_known,
         )
 
 
 def _describe_user(container: Container) -> DataUser:
+    has_dump = read_labels(container.labels).get(BACKUP_DUMP)
     return DataUser(
         container.known_name,
         container.own_labels,
@@ -108,6 +127,7 @@ def _describe_user(container: Container) -> DataUser:
         has_run=bool(container.state.started_ns),
         is_passing=container.auto_remove or container.kind is JOB_RUN,
         is_running=container.state.running,
+        has_idle_dump=bool(has_dump) and BACKUP_DUMP not in container.own_labels,
     )
 
 

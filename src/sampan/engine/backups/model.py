@@ -5,6 +5,8 @@
     state.json      the next due time and the past results; the daemon writes it
     new-key         a key that wasn't shown yet
     cache/          restic's
+    replaced/       files that a restore has put aside
+    daemon.json     a restored copy
     work/           exists while a job runs, and until its remains are removed
 """
 
@@ -17,10 +19,10 @@ from msgspec import Struct
 from sampan.lib.atomicfile import write_atomic
 
 Stored = TypeVar("Stored")
-JobKind = Literal["save", "restore", "test", "list", "dump", "plan", "clean"]
+JobKind = Literal["save", "restore", "test", "list", "dump", "plan", "recall", "clean"]
 RunResult = Literal["complete", "incomplete", "passed", "failed", "missed", "cancelled"]
 
-BESIDE_OTHERS = ("list", "dump", "plan")  # the jobs that change nothing
+BESIDE_OTHERS = ("list", "dump", "plan", "recall")  # the jobs that change nothing
 
 # Files and folders below the data root that every backup saves. A restore of the whole engine
 # writes those that are missing before any container starts, and ends with the event `restore` or
@@ -44,6 +46,16 @@ class BackupSettings(Struct, frozen=True, kw_only=True):
     exclude: list[str] = []
 
 
+class ServerSetup(Struct, frozen=True):
+    """The places of an engine's settings and of its sites' files. `guards` has the settings that
+    keep somebody out, by their keys in daemon.json, as far as they are on.
+    """
+
+    config_file: str = ""
+    domains_folder: str = ""
+    guards: dict[str, str] = {}
+
+
 class BackupRequest(Struct, frozen=True, kw_only=True):
     """A job's arguments. `settings` has the fields of `BackupSettings` that the user has given.
 
@@ -57,6 +69,8 @@ class BackupRequest(Struct, frozen=True, kw_only=True):
     rename: str = ""
     replace: bool = False
     progress: bool = False
+    unguarded: bool = False
+    swarm: bool = False
 
 
 class PauseRequest(Struct, frozen=True):
@@ -72,6 +86,7 @@ class JobOutcome(Struct, frozen=True, kw_only=True):
 
     With `is_refusal` the request was invalid and nothing was tried. A new backup tells the volumes
     and paths that it has `saved`, why others are `unsaved`, and whether it `is_complete`.
+    A `recall` tells the same of the last backup, and when the last complete one was made.
     """
 
     backup: str = ""
@@ -81,6 +96,7 @@ class JobOutcome(Struct, frozen=True, kw_only=True):
     is_complete: bool = False
     saved: list[str] = []
     unsaved: dict[str, str] = {}
+    last_good: "BackupRun | None" = None
 
 
 class BackupRun(Struct, frozen=True):
@@ -95,7 +111,8 @@ class BackupRun(Struct, frozen=True):
 
 class BackupState(Struct, kw_only=True):
     """`due_ns` was computed from `schedule`. `tests` has the results by backup, `runs` is oldest
-    first, and `saved` and `unsaved` are the last backup's.
+    first, and `saved` and `unsaved` are the last backup's. The first release noted neither these
+    nor `last_good`: they are recalled from the repository, once.
     """
 
     schedule: str = ""
@@ -108,6 +125,12 @@ class BackupState(Struct, kw_only=True):
     last_good: BackupRun | None = None
     saved: list[str] = []
     unsaved: dict[str, str] = {}
+    is_recalled: bool = False
+
+    @property
+    def knows_last_backup(self) -> bool:
+        has_saved = any(run.kind == "save" and run.backup for run in self.runs)
+        return self.is_recalled or has_saved or self.last_good is not None
 
 
 def read_record(path: Path, kind: type[Stored]) -> Stored:

@@ -1,5 +1,5 @@
 """Keep the results of backups and restore tests, and report each as an event; failures also go to
-the log and the webhook.
+the log. The recorder sends these events to the backups' webhook.
 
 An event's action is `save` or `test` only for a complete backup or a passed test. Its attribute
 `result` has the `RunResult`, and `error` the reason of a failure.
@@ -7,11 +7,9 @@ An event's action is `save` or `test` only for a complete backup or a passed tes
 
 import asyncio
 import logging
-import socket
 from contextlib import suppress
 from pathlib import Path
 
-import aiohttp
 import msgspec
 
 from sampan.engine.backups.model import (
@@ -26,11 +24,9 @@ from sampan.engine.backups.model import (
 from sampan.engine.containers.verb import ContainerVerb
 from sampan.lib.go.gotime import now_ns
 from sampan.lib.log import fields
-from sampan.lib.tls import client_context
 
 log = logging.getLogger(__name__)
 
-_WEBHOOK_WAITS_S = (0, 5, 60)
 _RUNS_KEPT = 200
 _NOUNS = {"save": "backup", "test": "restore test"}
 
@@ -81,6 +77,16 @@ class BackupResults(ContainerVerb, kw_only=True):
             if error:
                 await self._report("prune-failed", backup, {"error": error})
 
+    async def note_recalled(self, outcome: JobOutcome) -> None:
+        """Take what the repository tells of the last backup, unless a newer one has ended."""
+        if outcome.error:
+            log.warning(fields("backup.not_recalled", reason=outcome.error))
+        elif not self.state.knows_last_backup:
+            self.state.saved = outcome.saved
+            self.state.last_good = outcome.last_good
+            self.state.is_recalled = True
+            await self.store()
+
     async def add(self, kind: str, result: RunResult, backup: str = "", reason: str = "") -> None:
         """Record and report a backup or test that has ended."""
         run = BackupRun(kind, result, now_ns(), backup, reason)
@@ -101,21 +107,6 @@ class BackupResults(ContainerVerb, kw_only=True):
         await self._report("missed" if result == "missed" else f"{kind}-failed", backup, facts)
 
     async def _report(self, action: str, backup: str, facts: dict[str, str]) -> None:
-        """Report a failure in the log, as an event, and to the webhook."""
+        """Report a failure in the log and as an event."""
         log.error(fields(f"backup {action}", reason=facts["error"]))
         self.events.publish("backup", action, backup, facts)
-        if address := (await self.read_settings()).webhook:
-            host = socket.gethostname()
-            text = f"{host}: {facts['error']}"
-            body = {"event": action, "host": host, "backup": backup, "text": text}
-            self.background.spawn(self._call_webhook(address, body), what="backup webhook")
-
-    async def _call_webhook(self, address: str, body: dict[str, str]) -> None:
-        limit, trust = aiohttp.ClientTimeout(total=10), await self.workers.run(client_context)
-        async with aiohttp.ClientSession(timeout=limit, trust_env=True) as session:
-            for wait_s in _WEBHOOK_WAITS_S:
-                await asyncio.sleep(wait_s)
-                with suppress(aiohttp.ClientError, TimeoutError):
-                    async with session.post(address, json=body, ssl=trust, raise_for_status=True):
-                        return
-        log.error("backup webhook not delivered")

@@ -49,14 +49,22 @@ class BackupService:
         """
         self._listen, results = listen, self._results
         if not await results.workers.run(self._folder.exists):
+            results.state.is_recalled = True  # there is nothing to recall
             return
         try:
             await results.load()
             if results.state.running:
                 await results.end_job(JobOutcome(error="the engine was stopped"))
             await self._activate()
+            if (await results.read_settings()).repository and not results.state.knows_last_backup:
+                results.background.spawn(self._recall(), what="recall of the last backup")
         except Exception:  # the engine must start all the same
             log.exception("backups not started")
+
+    async def _recall(self) -> None:
+        lines = [line async for line in self._spawn("recall", _UNATTENDED)]
+        outcome = msgspec.json.decode(lines[-1], type=dict[str, JobOutcome])["outcome"]
+        await self._results.note_recalled(outcome)
 
     async def begin(self, kind: JobKind, request: BackupRequest) -> AsyncGenerator[bytes, None]:
         """Return the lines of a job, which runs while they are read."""

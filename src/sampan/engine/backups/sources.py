@@ -3,29 +3,36 @@
 Paths are compared after their links are resolved. The functions block, but walk no tree.
 """
 
-# ruff: noqa: PTH110, PTH112, PTH113, PTH114 - unlike those of pathlib, these tests never raise
+# ruff: noqa: PTH110, PTH112, PTH113 - unlike those of pathlib, these tests never raise
 
 import os
 import re
 from collections.abc import Iterable, Iterator, Mapping
-from contextlib import suppress
 from pathlib import Path
 
 from msgspec import Struct
 
-from sampan.engine.backups.model import BackupSettings
+from sampan.engine.backups.model import BackupSettings, ServerSetup
+from sampan.engine.backups.project_files import (
+    ProjectFileFinder,
+    find_link_out,
+    is_site_file,
+    list_compose_files,
+    list_site_files,
+)
 from sampan.engine.containers.create.mounts import plan_mounts
 from sampan.engine.definitions.model import JobDefinition, ResolvedMount
 from sampan.errors import InvalidArgument
-from sampan.lib.labels import BACKUP, BACKUP_EXCLUDE, COMPOSE, read_labels
-from sampan.linux.beneath import follow_links
+from sampan.lib.labels import BACKUP, BACKUP_DUMP, BACKUP_EXCLUDE, COMPOSE, read_labels
 from sampan.volumes.drivers import is_host_bind
 from sampan.volumes.model import ANONYMOUS_LABEL
 from sampan.wire.volumes import VolumeView
 
 PROJECT = f"{COMPOSE}project"
 KERNEL_TREES = ("/proc", "/sys", "/dev")
-OF_SYSTEM, EXCLUDED = "part of the system", "excluded"
+OF_SYSTEM = "part of the system"
+EXCLUDED = "excluded"
+ELSEWHERE = "a Compose file that isn't on this machine"
 
 # docs/backup.md describes this rule: first trees, then paths whose entries may well be data.
 _SYSTEM = re.compile(
@@ -34,11 +41,13 @@ _SYSTEM = re.compile(
     r"|/(usr|tmp|var(/lib|/log|/tmp)?|etc|.*\.sock"
     r"|etc/(localtime|timezone|passwd|group|hosts|hostname|resolv\.conf|machine-id|os-release))?"
 )
-_WORD = re.compile(r"[\w./@+-]+")
 
 
 class DataUser(Struct, frozen=True):
-    """A container or `job NAME`, with its creator's labels. If it `is_passing`, it has `--rm`."""
+    """A container or `job NAME`, with its creator's labels. If it `is_passing`, it has `--rm`.
+
+    With `has_idle_dump` only its image has the label of a dump, which the first release obeyed.
+    """
 
     name: str
     labels: Mapping[str, str]
@@ -46,6 +55,7 @@ class DataUser(Struct, frozen=True):
     has_run: bool = True
     is_passing: bool = False
     is_running: bool = False
+    has_idle_dump: bool = False
 
     @property
     def title(self) -> str:
@@ -59,6 +69,7 @@ class EngineData(Struct, frozen=True):
     volumes: list[VolumeView]
     users: list[DataUser]
     exec_root: str = "/run/sampan"
+    server: ServerSetup = ServerSetup()
 
 
 class DataSource(Struct, kw_only=True):
@@ -124,6 +135,16 @@ def list_mounted(
     return [path for path in paths if not is_within(root, [path])]
 
 
+def explain_idle_dumps(engine: EngineData) -> list[str]:
+    """Return a sentence for each container whose dump only its image asks for."""
+    return [
+        f"{user.name} isn't dumped: only its image has the label {BACKUP_DUMP}. "
+        "Give it to the container"
+        for user in engine.users
+        if user.has_idle_dump and user.is_running
+    ]
+
+
 def list_job_mounts(job: JobDefinition) -> list[ResolvedMount]:
     """Return the mounts that each run of the job asks for."""
     try:
@@ -141,33 +162,16 @@ def list_job_mounts(job: JobDefinition) -> list[ResolvedMount]:
 
 
 def list_sources(engine: EngineData, settings: BackupSettings) -> list[DataSource]:
-    """Return the volumes, bind mounts, project files and included paths, each path once."""
+    """Return the volumes, bind mounts, files of projects and sites, and included paths."""
     finder = _SourceFinder(engine, settings)
     for volume in engine.volumes:
         finder.add_volume(volume)
     for user in engine.users:
         finder.add_user(user)
+    finder.add_site_files(engine.server.domains_folder, engine.users)
     for path in settings.include:
         finder.add_path(path, is_wanted=True).is_needed = True
     return finder.finish()
-
-
-def _find_link_out(name: str, folders: Iterable[str]) -> str:
-    """Return a link on a path's way that lies in one of the folders and leads out of it, or ""."""
-    links = []
-
-    def read_link(parts: list[str]) -> str | None:
-        path = Path("/", *parts)
-        if not os.path.islink(path):
-            return None
-        links.append(str(path))
-        return str(path.readlink())
-
-    with suppress(OSError):  # a loop, or a link that has just gone
-        follow_links(name, read_link)
-    end = os.path.realpath(name)
-    left = [folder for folder in folders if not is_within(end, [folder])]
-    return next((link for link in links if is_within(link, left)), "")
 
 
 class _SourceFinder:
@@ -177,11 +181,11 @@ class _SourceFinder:
         self._paths: dict[str, DataSource] = {}
         self._volumes: dict[str, DataSource] = {}
         self._labelled: set[str] = set()  # the paths that containers' labels exclude
-        self._words: dict[Path, set[str]] = {}  # of Compose files
         mounts = [(one.Name, user.is_passing) for user in engine.users for one in user.mounts]
         self._passing = {name for name, is_passing in mounts if (name, False) not in mounts}
         self._used = {name for name, _ in mounts}
         self._written = list_mounted(engine, engine.users, is_written=True)
+        self._projects = ProjectFileFinder(self._written)
 
     def add_path(self, name: str, *, is_wanted: bool) -> DataSource:
         path = os.path.realpath(name)
@@ -226,15 +230,18 @@ class _SourceFinder:
             ends = (path.removeprefix(place) for path in excluded if is_within(path, [place]))
             self._labelled |= {source.path + end for end in ends}
         if is_saved and folder != "/":
-            files = self._list_project_files(Path(folder), user.labels)
-            found += map(self._add_project_file, files)
+            found += map(self._add_project_file, self._projects.list_files(folder, user.labels))
+            for file in list_compose_files(user.labels):
+                if not os.path.exists(file):
+                    found.append(self.add_path(file, is_wanted=True))
+                    found[-1].left_out = ELSEWHERE
         for source in found:
             source.users.add(user.name)
             source.is_expected |= folder != "/" and is_within(source.path, [folder])
 
     def _add_project_file(self, name: str) -> DataSource:
         """Add a project's file; one that a container may have led elsewhere is only a lack."""
-        link = _find_link_out(name, self._written)
+        link = find_link_out(name, self._written)
         path = os.path.realpath(name)
         settled = [*self._settings.include, *self._settings.exclude]
         if not link or is_within(path, map(os.path.realpath, settled)):
@@ -246,21 +253,10 @@ class _SourceFinder:
         )
         return source
 
-    def _list_project_files(self, folder: Path, labels: Mapping[str, str]) -> Iterator[str]:
-        """Yield a project's Compose files, `.env`, and the files that those name."""
-        for label in ("config_files", "environment_file"):
-            for file in map(Path, labels.get(f"{PROJECT}.{label}", "").split(",")):
-                if file not in self._words and file.is_absolute() and os.path.isfile(file):
-                    words = {".env"}
-                    with suppress(OSError):  # the backup reports that it can't read the file
-                        words |= set(_WORD.findall(file.read_text(errors="replace")))
-                    named = {  # other absolute paths are those in the containers
-                        os.path.normpath(folder / word)
-                        for word in words
-                        if word[0] != "/" or word.endswith(".env") or is_within(word, [str(folder)])
-                    }
-                    self._words[file] = {str(file), *filter(os.path.isfile, named)}
-                yield from self._words.get(file, ())
+    def add_site_files(self, folder: str, users: list[DataUser]) -> None:
+        for name in list_site_files(folder):
+            source = self._add_project_file(f"{folder}/{name}")
+            source.users |= {user.name for user in users if is_site_file(name, user.labels)}
 
     def finish(self) -> list[DataSource]:
         include = [os.path.realpath(one) for one in self._settings.include]

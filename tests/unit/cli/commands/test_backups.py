@@ -1,5 +1,14 @@
 """The command line of backups, against an engine of canned answers."""
 
+import pytest
+
+from sampan.lib.features import FEATURES, HEADER
+
+
+@pytest.fixture(autouse=True)
+def _features(engine):
+    engine.on("GET", "/_ping", b"OK", headers={HEADER: ",".join(FEATURES)})
+
 
 def test_a_job_without_an_outcome_has_failed(sampan, engine):
     engine.on("POST", "/backups/save", {"text": "Saving files"})

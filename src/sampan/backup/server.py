@@ -1,0 +1,107 @@
+"""Save and restore what belongs to the server as a whole: its guards, and a manager's swarm.
+
+The engine's own files are trees with an `engine_file`, which is their place below the data root.
+daemon.json and the swarm's files have places in the backups' folder, where they have no effect.
+"""
+
+import os
+import shutil
+from contextlib import suppress
+from pathlib import Path
+
+from sampan.backup.model import BackupIndex, SavedTree
+from sampan.backup.output import send
+from sampan.backup.scanning import rescan
+from sampan.client.api import Client
+from sampan.client.errors import EngineError
+from sampan.engine.backups.model import ENGINE_FILES
+from sampan.engine.backups.project_files import is_site_file
+from sampan.engine.backups.sources import EngineData
+from sampan.engine.definitions.model import ContainerDefinition
+from sampan.errors import Conflict
+from sampan.lib.labels import read_labels
+
+CONFIG_COPY = "backup/daemon.json"
+SWARM_COPY = "backup/swarm/"
+
+
+def plan_engine_files(engine: EngineData) -> list[SavedTree]:
+    """Return the engine's own files that exist, as measured trees."""
+    paths = {name: f"{engine.data_root}/{name}" for name in ENGINE_FILES}
+    if engine.server.config_file:
+        paths[CONFIG_COPY] = engine.server.config_file
+    for snapshot in sorted(Path(engine.data_root, "swarm/backups").glob("[!.]*.snap"))[-1:]:
+        for name in ("keyring", "state.json", f"backups/{snapshot.name}"):
+            paths[SWARM_COPY + name] = f"{engine.data_root}/swarm/{name}"
+    trees = []
+    for name, path in paths.items():
+        resolved = os.path.realpath(path)
+        trees.append(SavedTree(path=resolved, stored=resolved, engine_file=name))
+        rescan(trees[-1])
+    return [tree for tree in trees if tree.entries]
+
+
+def take_trees(index: BackupIndex, place: str) -> list[SavedTree]:
+    """Remove from the index the engine's files whose place begins so, and return them."""
+    taken = [tree for tree in index.trees if tree.engine_file.startswith(place)]
+    for group in index.groups:
+        group.trees = [tree for tree in group.trees if tree not in taken]
+    return taken
+
+
+def list_swarm_gaps(client: Client, trees: list[SavedTree]) -> list[str]:
+    """Return what a manager's backup with these trees doesn't have of its swarm."""
+    swarm = client.get("/info").get("Swarm") or {}
+    if not swarm.get("ControlAvailable"):
+        return []
+    gaps = []
+    if not any(tree.engine_file.startswith(SWARM_COPY) for tree in trees):
+        gaps.append("The swarm's state isn't saved: this manager has no snapshot of it yet")
+    names = "the other nodes"
+    with suppress(EngineError):  # the swarm has lost its quorum
+        others = [node for node in client.get("/nodes") if node["ID"] != swarm["NodeID"]]
+        hosts = [(node.get("Description") or {}).get("Hostname") or node["ID"] for node in others]
+        names = ", ".join(sorted(hosts))
+    if names:
+        gaps.append(f"The volumes of {names} aren't saved: each node needs its own backup")
+    return gaps
+
+
+def check_guards(index: BackupIndex, engine: EngineData) -> None:
+    """Raise Conflict if the saved engine had a guarding setting that this one lacks."""
+    saved = index.server.guards
+    lacking = [f'"{key}": "{saved[key]}"' for key in saved if key not in engine.server.guards]
+    if lacking:
+        raise Conflict(
+            f"nothing was restored or started: the saved engine had {' and '.join(lacking)}, "
+            "and this one hasn't",
+            hint=f"put that into {engine.server.config_file} and restart the engine, "
+            "or restore with --unguarded",
+        )
+
+
+def adopt_site_files(index: BackupIndex, folder: str) -> None:
+    """Copy the restored files of domains into this engine's folder for them, if it is another."""
+    for name in index.server.site_files:
+        restored = Path(index.server.domains_folder, name)
+        own = Path(folder, name)
+        if restored.is_file() and not os.path.lexists(own):
+            own.parent.mkdir(0o700, parents=True, exist_ok=True)
+            draft = own.with_name(f".{name}.part")
+            shutil.copy2(restored, draft)
+            draft.rename(own)
+            send(text=f"Copied {restored} to {folder}")
+
+
+def find_missing_site_file(index: BackupIndex, container: ContainerDefinition, folder: str) -> str:
+    """Return a file that the container's site had at the backup and lacks here, or ""."""
+    labels = read_labels(container.Request.Labels)
+    for name in index.server.site_files:
+        is_guard = name.lower().endswith(".caddy") and is_site_file(name, labels)
+        if is_guard and not any(_is_twin(path, name) for path in Path(folder).glob("*")):
+            return f"{folder}/{name}"
+    return ""
+
+
+def _is_twin(path: Path, name: str) -> bool:
+    return path.name.lower() == name.lower() and path.is_file()

@@ -1,0 +1,136 @@
+"""Find the files that a container depends on without mounting them: its project's and its site's.
+
+`sampan compose` notes in a label the files that it has read. Other clients name only the Compose
+files, so the words of these are searched for more. The functions block.
+"""
+
+# ruff: noqa: PTH113, PTH114 - unlike those of pathlib, these tests never raise
+
+import glob
+import os
+import re
+from collections.abc import Collection, Iterable, Mapping
+from contextlib import suppress
+from pathlib import Path
+
+import msgspec
+
+from sampan.engine.containers.kinds import PROJECT_LABEL
+from sampan.lib.domain_names import parse_domains
+from sampan.lib.labels import DOMAIN
+from sampan.lib.text.textfile import NotText, decode_text
+from sampan.linux.beneath import follow_links
+
+_VARIABLE = re.compile(r"\$\{[^}]*\}|\$\w+")
+_WORD = re.compile(r"[\w./@+\0-]+")  # a NUL stands for a variable
+_COMPOSE_KEYS = re.compile(r"""(?m)^[{\s]*["']?(services|include)["']?\s*:|"services"\s*:""")
+_MOST_BYTES = 1 << 22
+
+
+def _lies_in(path: str, folders: Iterable[str]) -> bool:
+    return any(map(Path(path).is_relative_to, folders))
+
+
+def list_compose_files(labels: Mapping[str, str]) -> list[str]:
+    """Return the Compose files with which a container was made, whether they exist or not."""
+    files = labels.get(f"{PROJECT_LABEL}.config_files", "").split(",")
+    return [file for file in files if file.startswith("/")]
+
+
+class ProjectFileFinder:
+    """Finds projects' files. A file in a `written` folder may be a container's work, so its words
+    name only files of its own project.
+    """
+
+    def __init__(self, written: Collection[str]) -> None:
+        self._written = written
+        self._searched: dict[tuple[str, str], set[str]] = {}
+
+    def list_files(self, folder: str, labels: Mapping[str, str]) -> list[str]:
+        """Return the existing files of the project in `folder` that a container was made from."""
+        files = set(labels.get(f"{PROJECT_LABEL}.environment_file", "").split(","))
+        with suppress(msgspec.DecodeError):
+            noted = labels.get(f"{PROJECT_LABEL}.sampan_files", "[]")
+            files |= msgspec.json.decode(noted, type=set[str])
+        for file in list_compose_files(labels):
+            if (file, folder) not in self._searched:
+                self._searched[file, folder] = self._search(file, folder)
+            files |= self._searched[file, folder]
+        return sorted(file for file in files if file.startswith("/") and os.path.isfile(file))
+
+    def _search(self, first: str, project: str) -> set[str]:
+        """Return a Compose file, the files that it names, and so on for other Compose files."""
+        found = {first}
+        pending = [(first, project)]
+        while pending:
+            file, folder = pending.pop()
+            text = _read_text(file)
+            if file != first and not _COMPOSE_KEYS.search(text):
+                continue
+            named = _list_named(text, folder) - found if text else set()
+            if _lies_in(os.path.realpath(file), self._written):
+                named = {path for path in named if _lies_in(path, [project])}
+            found |= named
+            others = [path for path in named if path.endswith((".yaml", ".yml"))]
+            pending += [(path, str(Path(path).parent)) for path in others]
+        return found
+
+
+def _read_text(file: str) -> str:
+    with suppress(OSError, NotText):  # the backup reports a file that it can't read
+        if os.path.isfile(file) and Path(file).stat().st_size <= _MOST_BYTES:
+            content = Path(file).read_bytes()
+            with suppress(NotText):
+                return decode_text(content)
+            return content.decode(errors="replace")
+    return ""
+
+
+def _list_named(text: str, folder: str) -> set[str]:
+    """Return `.env` and the files that the text's words name. Any value may fill a variable."""
+    named = set()
+    for word in {".env", *_WORD.findall(_VARIABLE.sub("\0", text))}:
+        if word.startswith("/") and not (word.endswith(".env") or _lies_in(word, [folder])):
+            continue  # it is a path in a container
+        path = os.path.normpath(f"{folder}/{word}" if word[0] != "/" else word)
+        if "\0" not in word:
+            named.add(path)
+        elif re.search(r"env|\.ya?ml$", word):
+            pattern = re.sub("\0+", "*", glob.escape(path))
+            named.update(glob.glob(pattern))  # noqa: PTH207 - the pattern is absolute
+    return set(filter(os.path.isfile, named))
+
+
+def find_link_out(name: str, folders: Iterable[str]) -> str:
+    """Return a link on a path's way that lies in one of the folders and leads out of it, or ""."""
+    links = []
+
+    def read_link(parts: list[str]) -> str | None:
+        path = Path("/", *parts)
+        if not os.path.islink(path):
+            return None
+        links.append(str(path))
+        return str(path.readlink())
+
+    with suppress(OSError):  # a loop, or a link that has just gone
+        follow_links(name, read_link)
+    end = os.path.realpath(name)
+    left = [folder for folder in folders if not _lies_in(end, [folder])]
+    return next((link for link in links if _lies_in(link, left)), "")
+
+
+def list_site_files(folder: str) -> list[str]:
+    """Return the names in the domains' folder."""
+    try:
+        return sorted(path.name for path in Path(folder).iterdir()) if folder else []
+    except (FileNotFoundError, NotADirectoryError):
+        return []
+
+
+def is_site_file(name: str, labels: Mapping[str, str]) -> bool:
+    """Return whether a file of the domains' folder is named after one of a container's domains."""
+    try:
+        named = parse_domains(name.rpartition(".")[0])
+        return not named.keys().isdisjoint(parse_domains(labels.get(DOMAIN, "")))
+    except ValueError:
+        return False
