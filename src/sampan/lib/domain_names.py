@@ -6,7 +6,12 @@ Whatever passes has only letters, digits, hyphens and dots, so it is never synta
 from sampan.lib.text.latepattern import compile_late
 
 DOMAIN_FORM = "names such as shop.example.com[:PORT], with commas; no wildcards or paths"
+NAMES_FORM = "names such as www.example.com, with commas"
+LOGIN_FORM = "USER:HASH, as `sampan domains password USER` prints it"
+PROTOCOLS = ("http", "https", "h2c")
+USER_NAME = compile_late(r"\w[\w.@+-]{0,63}")
 
+_BCRYPT = compile_late(r"\$2[aby]\$(?:0[4-9]|1[0-6])\$[./A-Za-z0-9]{53}")
 _ENTRY = compile_late(r"(?:https://)?([^:/]+?)\.?(?::([0-9]{1,5}))?/?")
 _PART = r"[a-z0-9](?:[a-z0-9-]{0,61}[a-z0-9])?"
 _NAME = compile_late(rf"localhost|(?:{_PART}\.)+(?=[a-z]){_PART}")
@@ -47,6 +52,26 @@ def _encode(name: str) -> str:
     return ".".join(
         part if part.isascii() else f"xn--{part.encode('punycode').decode()}" for part in parts
     )
+
+
+def tidy_names(text: str) -> str:
+    """Return host names with commas in one spelling. Raises ValueError."""
+    entries = filter(None, map(str.strip, text.lower().split(",")))
+    return ",".join(tidy_name(entry.removeprefix("https://").rstrip("/")) for entry in entries)
+
+
+def tidy_login(text: str) -> str:
+    """Return one or more `USER:HASH` with commas, each bcrypt hash in base64. Raises ValueError."""
+    from base64 import b64decode, b64encode  # few containers need it
+
+    accounts = {}
+    for entry in text.split(","):
+        user, _, secret = entry.strip().partition(":")
+        plain = secret if secret.startswith("$") else b64decode(secret, validate=True).decode()
+        if not USER_NAME.fullmatch(user) or not _BCRYPT.fullmatch(plain) or user in accounts:
+            raise ValueError(user)
+        accounts[user] = b64encode(plain.encode()).decode()
+    return ",".join(f"{user}:{secret}" for user, secret in accounts.items())
 
 
 def is_decodable(name: str) -> bool:
