@@ -46,7 +46,7 @@ def list_deploy_warnings(project: Project) -> Iterator[str]:
             if is_ours and fold(key) not in own:
                 yield (
                     f'service "{name}": label {key} has no effect under deploy.labels, which are '
-                    "for a swarm's services: a container's stand under labels"
+                    "for stacks: move it to the service's own labels"
                 )
 
 
