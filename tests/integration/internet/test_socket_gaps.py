@@ -186,6 +186,11 @@ def test_containers_that_exist_go_on_and_are_problems(server):
         assert read_level(find_inside(server, name)) == level
     assert list_problems(server) >= {*OLD, "old/proxy", "job nightly"}
 
+    heir = server.call("GET", "/sampan/definitions?container=heir")
+    server.docker("rm", "-f", "heir", "monitor")  # it keeps the mounts of a source that is gone
+    server.call("POST", "/sampan/definitions", heir)
+    server.docker("start", "heir")
+
     worse = f"{UNDER_DEPLOY}\n    labels: [orgsampan.socket=watch]"
     assert "restricts nothing" in compose(server, "old", worse).stderr
     assert compose(server, "old", "labels: [org.sampan.socket=discover]").returncode == 0

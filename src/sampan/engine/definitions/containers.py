@@ -175,6 +175,7 @@ async def plan_again(
         )
     for one in former.values() if sources != asked else ():
         point = MountPoint(one.Type, one.Destination, one.Source, one.Name, rw=one.RW)
+        point, _ = await creator.workers.run(creator.host_binds.settle, point)
         mounts.append(MountPlan(replace(point, subpath=one.Subpath)))
     new = planned.container
     hostname = new.config.Hostname
@@ -189,6 +190,7 @@ async def plan_again(
         ),
         host=replace(new.host, VolumesFrom=request.HostConfig.VolumesFrom),
         mounts=tuple(plan.point for plan in mounts),
+        is_socket_checked=new.is_socket_checked and sources == asked,
     )
     inject = partial(_inject, definition.Files, new, creator.paths.home(new.id))
     return replace(planned, container=new, mounts=mounts, fill=inject if definition.Files else None)

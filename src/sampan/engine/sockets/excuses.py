@@ -19,7 +19,7 @@ from sampan.engine.containers.create.host_binds import DOCKER_SOCKETS
 from sampan.engine.containers.create.mounts import MountPlan, plan_mounts
 from sampan.engine.containers.create.own_settings import SHORT_ID
 from sampan.engine.containers.create.validate import parse_container_mode
-from sampan.engine.containers.kinds import JOB_RUN, SERVICE_LABEL, TASK, TRIAL
+from sampan.engine.containers.kinds import JOB_RUN, PROJECT_LABEL, SERVICE_LABEL, TASK, TRIAL
 from sampan.engine.containers.record import Container, MountPoint
 from sampan.engine.containers.verb import ContainerVerb
 from sampan.engine.findings import ProblemFinding
@@ -148,6 +148,9 @@ class SocketExcuses(ContainerVerb, kw_only=True):
     ) -> list[SocketGap]:
         names = [text.partition(":")[0] for text in host.VolumesFrom or ()]
         volumes_from = [other for other in map(self.registry.find, names) if other]
+        if len(volumes_from) < len(names) and (project := labels.get(PROJECT_LABEL)):
+            # Compose names the source by its id, which an update of the source has changed.
+            volumes_from = [other for other in self.registry.list() if other.project == project]
         pid_owner = self.registry.find(parse_container_mode(host.PidMode) or "")
         is_meant = list_near_guards(labels) or read_labels(labels).keys() & {SOCKET, MISPLACED}
         if not (is_meant or volumes_from or pid_owner):
