@@ -8,7 +8,15 @@ values in one spelling; a value that makes no sense stays as it is, and `check_l
 from collections.abc import Callable, Iterable, Mapping
 
 from sampan.errors import InvalidArgument
-from sampan.lib.domain_names import DOMAIN_FORM, tidy_domains
+from sampan.lib.domain_names import (
+    DOMAIN_FORM,
+    LOGIN_FORM,
+    NAMES_FORM,
+    PROTOCOLS,
+    tidy_domains,
+    tidy_login,
+    tidy_names,
+)
 from sampan.lib.go.goduration import UNITS_NS, format_duration, parse_duration_ns
 from sampan.lib.records import LightRecord
 from sampan.lib.text.latepattern import compile_late
@@ -29,6 +37,9 @@ SOCKET_LEVELS = ("discover", "watch", "restart")  # each includes those before i
 MISPLACED = "org.sampan.misplaced"  # by Compose: the key under which it found a guard
 DOMAIN = "org.sampan.domain"
 DOMAIN_CHECK = "org.sampan.domain.check"
+DOMAIN_PROTOCOL = "org.sampan.domain.protocol"
+DOMAIN_REDIRECT = "org.sampan.domain.redirect"
+DOMAIN_LOGIN = "org.sampan.domain.login"
 TRASH = "org.sampan.trash"
 BACKUP = "org.sampan.backup"
 BACKUP_DUMP = "org.sampan.backup.dump"
@@ -41,6 +52,12 @@ TASK = "service's container"
 SWITCH = ("true", "false")
 WINDOW = compile_late(r"([01]?\d|2[0-3]):([0-5]\d)-([01]?\d|2[0-3]|24(?=:00)):([0-5]\d)")
 
+# Each guard's letters, and the words by which people may call it.
+_GUARDS = {
+    SOCKET: ("sampansocket", ("sock",)),
+    DOMAIN_LOGIN: ("sampandomainlogin", ("login", "auth", "passw")),
+}
+_VALUE_IN_KEY = compile_late(r"(?s)(\w[._-][\w.-]*\w)[:=\s].*")
 _SYNONYMS = {
     **dict.fromkeys(("yes", "on", "1", "enabled"), "true"),
     **dict.fromkeys(("no", "off", "0", "disabled"), "false"),
@@ -127,6 +144,9 @@ KNOWN: Mapping[str, KnownLabel] = {
     MISPLACED: KnownLabel((CONTAINER,), tidy=str),
     DOMAIN: KnownLabel((CONTAINER,), (), tidy_domains, DOMAIN_FORM, is_strict=True),
     DOMAIN_CHECK: KnownLabel((CONTAINER,), ("false",), _check_path, "a path such as /healthz"),
+    DOMAIN_PROTOCOL: KnownLabel((CONTAINER,), PROTOCOLS, is_strict=True),
+    DOMAIN_REDIRECT: KnownLabel((CONTAINER,), (), tidy_names, NAMES_FORM, is_strict=True),
+    DOMAIN_LOGIN: KnownLabel((CONTAINER,), (), tidy_login, LOGIN_FORM, restricts=True),
     TRASH: KnownLabel((CONTAINER, VOLUME, NETWORK), SWITCH),
     BACKUP: KnownLabel((CONTAINER, VOLUME), SWITCH),
     BACKUP_DUMP: KnownLabel(
@@ -184,7 +204,9 @@ def check_labels(labels: Mapping[str, str] | None, place: str) -> list[str]:
     """
     warnings = []
     for key, text in (labels or {}).items():
-        if (right := guess_key(key)) is not None and (fault := _explain(key, text, right, place)):
+        if find_guard(key) == DOMAIN_LOGIN:
+            _check_login(key, text, place)
+        elif (right := guess_key(key)) is not None and (fault := _explain(key, text, right, place)):
             if right and (
                 KNOWN[right].restricts or (KNOWN[right].is_strict and right == fold(key))
             ):
@@ -193,24 +215,41 @@ def check_labels(labels: Mapping[str, str] | None, place: str) -> list[str]:
     return warnings
 
 
+def _check_login(key: str, text: str, place: str) -> None:
+    """Raise InvalidArgument unless a site's login counts. It may be a password: quote nothing."""
+    if fold(key) != DOMAIN_LOGIN:
+        raise InvalidArgument(f"label {_cut_value(key)} guards nothing: write {DOMAIN_LOGIN}=...")
+    if place != CONTAINER:
+        raise InvalidArgument(f"label {key} has no effect on a {place}: give it to a container")
+    if _tidy_value(KNOWN[DOMAIN_LOGIN], text) is None:
+        raise InvalidArgument(f"label {key} is invalid: use {LOGIN_FORM}")
+
+
 def list_near_guards(labels: Mapping[str, str] | None) -> list[str]:
     """Return the keys that are meant to restrict a socket, but aren't the label."""
-    return [key for key in labels or () if fold(key) != SOCKET and is_like_guard(key)]
+    return [key for key in labels or () if fold(key) != SOCKET and find_guard(key) == SOCKET]
 
 
-def is_like_guard(key: str) -> bool:
-    """Tell whether a key is the socket's label, with any punctuation, slip or value in it."""
-    letters = "".join(filter(str.isalpha, key.lower()))
+def find_guard(key: str) -> str:
+    """Return the guard that a key means, with any punctuation, slip or value in it; else ""."""
+    if fold(key) in KNOWN:
+        return fold(key) if KNOWN[fold(key)].restricts else ""
+    letters = "".join(filter(str.isalpha, _cut_value(key).lower()))
     if ("sam" not in letters and "pan" not in letters) or key.startswith(COMPOSE):
-        return False
+        return ""
     for start in ("", "org", "com", "io", "x"):
-        name = letters.removeprefix(start)
-        if name.startswith("sampan") and "sock" in name:
-            return True
-        for level in ("", *SOCKET_LEVELS):
-            if find_nearest(name.removesuffix(level), ["sampansocket"], 0.85):
-                return True
-    return False
+        name = letters.removeprefix(start).replace("author", "")
+        for guard, (spelt, words) in _GUARDS.items():
+            is_named = name.startswith("sampan") and any(word in name for word in words)
+            is_slip = find_nearest(name, [spelt, "sampandomain", "sampandomains"], 0.85) == spelt
+            if is_named or is_slip:
+                return guard
+    return ""
+
+
+def _cut_value(key: str) -> str:
+    """Return a key without the value that a colon or a space has left in it."""
+    return _VALUE_IN_KEY.sub(r"\1", key)
 
 
 def guess_key(key: str) -> str | None:

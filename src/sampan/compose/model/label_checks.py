@@ -1,24 +1,27 @@
 """Warn of labels and `x-sampan` keys that are meant for us, but would have no effect.
 
-A misplaced guard is passed on to the engine, which refuses the container. A refusal here would also
-stop `ps`, `down` and the updates of containers that exist.
+A misplaced socket label is passed on to the engine, which refuses the container. A refusal here
+would also stop `ps`, `down` and the updates of containers that exist.
 """
 
 from collections.abc import Iterable, Iterator, Mapping
 
 from sampan.compose.model.model import ComposeService, Project
+from sampan.errors import InvalidArgument
 from sampan.lib.labels import (
     CONTAINER,
+    DOMAIN,
+    DOMAIN_LOGIN,
     MISPLACED,
     NETWORK,
     PREFIX,
     SOCKET,
     VOLUME,
     check_labels,
+    find_guard,
     find_nearest,
     fold,
     guess_key,
-    is_like_guard,
 )
 
 EXTENSION = "x-sampan"
@@ -42,30 +45,44 @@ def list_deploy_warnings(project: Project) -> Iterator[str]:
     for name, service in project.services.items():
         own = set(map(fold, service.labels))
         for key in service.deploy.labels if service.deploy else ():
-            is_ours = guess_key(key) is not None or is_like_guard(key)
-            if is_ours and fold(key) not in own:
+            guard = find_guard(key)
+            if (guard or guess_key(key) is not None) and fold(key) not in own:
                 yield (
-                    f'service "{name}": label {key} has no effect under deploy.labels, which are '
-                    "for stacks: move it to the service's own labels"
+                    f'service "{name}": label {guard or key} has no effect under deploy.labels, '
+                    "which are for stacks: move it to the service's own labels"
                 )
 
 
 def mark_misplaced_guard(project: Project, service: ComposeService) -> dict[str, str]:
-    """Return the label that tells the engine of a misplaced guard, if the service has one."""
-    if SOCKET in map(fold, service.labels):
-        return {}
+    """Return the label that tells the engine of a misplaced socket label, if there is one.
+
+    Raises InvalidArgument for a misplaced login, on which no container from earlier times relies.
+    """
+    own = set(map(fold, service.labels))
     keys = service.deploy.labels if service.deploy else {}
-    place = find_misplaced_guard(keys, service.extensions)
+    place = find_misplaced_guard(DOMAIN_LOGIN, keys, service.extensions)
+    if not place and DOMAIN in own:
+        place = find_misplaced_guard(DOMAIN_LOGIN, (), project.extensions)
+    if place and DOMAIN_LOGIN not in own:
+        raise InvalidArgument(
+            f'service "{service.name}": label {DOMAIN_LOGIN} guards nothing under {place}',
+            hint="move it to the service's own labels",
+        )
+    if SOCKET in own:
+        return {}
+    place = find_misplaced_guard(SOCKET, keys, service.extensions)
     if not place and any(volume.source.endswith(".sock") for volume in service.volumes):
-        place = find_misplaced_guard((), project.extensions)
+        place = find_misplaced_guard(SOCKET, (), project.extensions)
     return {MISPLACED: place} if place else {}
 
 
-def find_misplaced_guard(deploy_keys: Iterable[str], extensions: Mapping[str, object]) -> str:
-    """Return "deploy.labels" or "x-sampan" if a guard stands there, else ""."""
-    if any(map(is_like_guard, deploy_keys)):
+def find_misplaced_guard(
+    guard: str, deploy_keys: Iterable[str], extensions: Mapping[str, object]
+) -> str:
+    """Return "deploy.labels" or "x-sampan" if the guard stands there, else ""."""
+    if guard in map(find_guard, deploy_keys):
         return "deploy.labels"
-    if any(is_like_guard(PREFIX + key) for key in read_own_extension(extensions)):
+    if any(find_guard(PREFIX + key) == guard for key in read_own_extension(extensions)):
         return EXTENSION
     return ""
 

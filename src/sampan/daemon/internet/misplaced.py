@@ -14,8 +14,8 @@ from sampan.errors import SampanError
 _MOST_BYTES = 1 << 20
 
 
-def read_misplaced_guard(files: Sequence[str], service: str) -> str:
-    """Return the key under which the service has a misplaced guard, or "". Blocks.
+def read_misplaced_guard(files: Sequence[str], service: str, guard: str) -> str:
+    """Return the wrong key under which the service has this guard's label, or "". Blocks.
 
     The files are read as they stand, without `include`, `extends` and variables. One that is
     missing or broken says nothing: the client may have been on another machine.
@@ -26,7 +26,7 @@ def read_misplaced_guard(files: Sequence[str], service: str) -> str:
             for document in read_documents(read_yaml_text(_read_plain_file(name), name), name):
                 if _resets(document, service):
                     place = ""
-                place = _find_in_tree(document.tree, service) or place
+                place = _find_in_tree(document.tree, service, guard) or place
     return place
 
 
@@ -48,11 +48,11 @@ def _resets(document: YamlDocument, service: str) -> bool:
     return any(tuple(path[:4]) == labels[: len(path)] for path in document.resets)
 
 
-def _find_in_tree(tree: object, service: str) -> str:
+def _find_in_tree(tree: object, service: str, guard: str) -> str:
     written = _get_mapping(_get_mapping(tree, "services"), service)
     labels = _get_mapping(written, "deploy").get("labels")
     keys = [str(entry) for entry in labels] if isinstance(labels, list | dict) else []
-    return find_misplaced_guard([key.partition("=")[0] for key in keys], written)
+    return find_misplaced_guard(guard, [key.partition("=")[0] for key in keys], written)
 
 
 def _get_mapping(tree: object, key: str) -> Mapping[str, Any]:

@@ -10,6 +10,7 @@ from sampan.engine.sockets.container_sockets import ContainerSockets
 from sampan.engine.sockets.excuses import SocketExcuses
 from sampan.engine.sockets.host_sockets import HostSockets
 from sampan.engine.sockets.listening import SocketListeners
+from sampan.lib.labels import SOCKET
 from sampan.server.app import ApiServer
 
 
@@ -26,7 +27,7 @@ def make_container_sockets(
 def _read_misplaced(files: Sequence[str], service: str) -> str:
     from sampan.daemon.internet.misplaced import read_misplaced_guard  # loads YAML
 
-    return read_misplaced_guard(files, service)
+    return read_misplaced_guard(files, service, SOCKET)
 
 
 async def open_sockets(core: Core, containers: ContainerSockets) -> HostSockets:

@@ -3,7 +3,7 @@
 Commands count too, since Compose writes variables into them (`--requirepass ${PASSWORD}`), and so
 do errors, which quote them, the output of health checks and the options of log and volume drivers.
 Members keep their types, so that clients can still decode them. Labels stay, since proxies need
-them, but for ours that holds the command of a dump.
+them, but for ours with a dump's command and a site's login.
 
 Streams are written by their handlers: those of events and logs look at `EngineCall.is_restricted`.
 """
@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from sampan.engine.events import EngineEvent
 from sampan.errors import Internal, SampanError
-from sampan.lib.labels import BACKUP_DUMP, guess_key
+from sampan.lib.labels import BACKUP_DUMP, DOMAIN_LOGIN, guess_key
 from sampan.server.call import JSON
 from sampan.server.errors import STATUS
 
@@ -43,7 +43,7 @@ def redact_event(event: EngineEvent) -> EngineEvent:
     verb, colon, _ = event.action.partition(":")
     action = f"{verb}: " if colon and verb.startswith("exec_") else event.action
     facts = {key: text for key, text in event.attributes.items() if key not in {"error", "reason"}}
-    _empty_dump_label(facts)
+    _empty_secret_labels(facts)
     return replace(event, action=action, attributes=facts)
 
 
@@ -53,9 +53,9 @@ def redact_error(error: SampanError) -> SampanError:
     return kind("the request failed; only the full socket shows why")
 
 
-def _empty_dump_label(labels: dict[str, str]) -> None:
+def _empty_secret_labels(labels: dict[str, str]) -> None:
     for key in labels:
-        if "dump" in key.lower() and guess_key(key) == BACKUP_DUMP:
+        if "sampan" in key.lower() and guess_key(key) in {BACKUP_DUMP, DOMAIN_LOGIN}:
             labels[key] = ""
 
 
@@ -64,7 +64,7 @@ def _empty_secrets(part: object, name: str = "") -> None:
         for each in part:
             _empty_secrets(each, name)
     elif isinstance(part, dict) and name == "Labels":
-        _empty_dump_label(part)
+        _empty_secret_labels(part)
     elif isinstance(part, dict) and name != "Networks":  # whose keys may be any word
         options = "Options" if "Mountpoint" in part else _HIDDEN_IN.get(name)  # of a volume
         for key, value in part.items():

@@ -8,7 +8,8 @@ from sampan.compose.load.load import LoadOptions, load_project
 from sampan.compose.model.label_checks import list_deploy_warnings, mark_misplaced_guard
 from sampan.compose.model.updates import read_update_settings
 from sampan.daemon.internet.misplaced import read_misplaced_guard
-from sampan.lib.labels import MISPLACED, list_near_guards
+from sampan.errors import InvalidArgument
+from sampan.lib.labels import CONTAINER, MISPLACED, SOCKET, check_labels, list_near_guards
 
 
 @pytest.fixture
@@ -63,7 +64,7 @@ def test_our_labels_under_deploy_get_a_warning(load):
 def test_the_client_and_the_engine_both_find_a_misplaced_guard(load, tmp_path, line, place):
     project = load(line)
     assert mark_misplaced_guard(project, project.services["web"]) == {MISPLACED: place}
-    assert read_misplaced_guard([str(tmp_path / "compose.yaml")], "web") == place
+    assert read_misplaced_guard([str(tmp_path / "compose.yaml")], "web", SOCKET) == place
 
 
 def test_files_that_are_odd_or_take_the_guard_back_show_none(load, tmp_path):
@@ -72,7 +73,7 @@ def test_files_that_are_odd_or_take_the_guard_back_show_none(load, tmp_path):
     (tmp_path / "broken").write_text("services: [")
     os.mkfifo(tmp_path / "pipe")
     names = ("compose.yaml", "reset", "broken", "pipe", "missing")
-    assert read_misplaced_guard([str(tmp_path / name) for name in names], "web") == ""
+    assert read_misplaced_guard([str(tmp_path / name) for name in names], "web", SOCKET) == ""
 
 
 def test_a_guard_is_known_in_any_spelling_and_other_labels_are_left_alone():
@@ -86,3 +87,34 @@ def test_a_guard_is_known_in_any_spelling_and_other_labels_are_left_alone():
         *("traefik.http.routers.sampan-socket.rule", "com.sample.socket", "org.sampan.backup"),
     ]
     assert list_near_guards(dict.fromkeys([*near, *others], "")) == near
+
+
+@pytest.mark.parametrize(
+    "key",
+    [
+        *("org.sampan.domain.login", "org.sampan.domain.logn", "org.sampan.login"),
+        *("org.sampan.domain.basic-auth", "org.sampan.domain.password", "org.sampan_domain_login"),
+        "org.sampan.domain.login: ann:hunter2",
+    ],
+)
+def test_a_login_that_would_not_count_is_refused_without_its_value(key):
+    with pytest.raises(InvalidArgument, match="login") as refusal:
+        check_labels({key: "ann:hunter2"}, CONTAINER)
+    assert "hunter2" not in refusal.value.message
+
+
+def test_a_misplaced_login_is_refused(load):
+    project = load("deploy: {labels: {org.sampan.domain.login: 'ann:hunter2'}}")
+    with pytest.raises(InvalidArgument, match=r"guards nothing under deploy\.labels"):
+        mark_misplaced_guard(project, project.services["web"])
+
+
+def test_a_slip_in_a_domain_is_not_taken_for_its_login():
+    for key in (
+        "org.sampan.domains",
+        "org.sampan.author",
+        "org.sampan.domian",
+        "org.sampan.domain: auth.example.com",
+    ):
+        (warning,) = check_labels({key: "shop.test"}, CONTAINER)
+        assert "login" not in warning
