@@ -62,6 +62,7 @@ def test_all_stored_state_is_in_backups_or_has_a_reason():
             found |= set(find_state(text, vars(importlib.import_module(source.module))))
     computed = {
         "file (name)",
+        "file (tree.engine_file)",
         "document (kind)",
         "file (Path(source).relative_to(DOCKER_DATA))",
     }
