@@ -74,7 +74,8 @@ def _mount_view(core: Core, userns: UserNamespace, view: Path) -> None:
     exec_root, snapshots = core.instance.exec_root, core.storage.snapshots
     _, gid = userns.ids.root
     for folder in (exec_root, *exec_root.parents):
-        if not folder.stat().st_mode & stat.S_IXOTH:
+        facts = folder.stat()
+        if not facts.st_mode & (stat.S_IXGRP if facts.st_gid == gid else stat.S_IXOTH):
             raise ClosedFolder(exec_root, folder)
     for name in _PASSED:
         (exec_root / name).mkdir(exist_ok=True)

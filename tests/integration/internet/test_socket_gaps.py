@@ -86,6 +86,9 @@ def create_service(server, name, *flags, check=False):
         ((*MOUNT, *LABEL, "-v", "/var/log/jail:/jail"), "its mount of /var/log/jail"),
         ((*LABEL, "--mount", "dst=/p,volume-opt=type=proc,volume-opt=device=proc"), "type proc"),
         ((*MOUNT, *LABEL, "--volumes-from", "monitor"), "its mount of /proc"),
+        ((*MOUNT, *LABEL, "--security-opt", "systempaths=unconfined"), "by systempaths"),
+        ((*MOUNT, *LABEL, "--device", "/var/log/disk"), "by --device /var/log/disk"),
+        ((*MOUNT, *LABEL, "--device-cgroup-rule", "b *:* rwm"), "the rule for devices"),
         (("--volumes-from", "proxy:ro"), "add the label org.sampan.socket=discover"),
         ((*MOUNT, "--pid", "container:proxy"), "the restricted container proxy reaches"),
         ((*MOUNT, *COLON), "write org.sampan.socket=LEVEL"),
@@ -94,6 +97,7 @@ def create_service(server, name, *flags, check=False):
 )
 def test_a_new_container_with_a_way_round_is_refused(server, flags, reason):
     server.shell("mkdir -p /var/log/jail/proc; mount -t proc proc /var/log/jail/proc")
+    server.shell("test -e /var/log/disk || mknod /var/log/disk b 240 0")
     done = server.docker("create", *flags, BUSYBOX, check=False)
     assert done.returncode
     assert reason in done.stderr
@@ -103,6 +107,7 @@ def test_what_leaves_no_way_round_is_accepted(server):
     server.start_idle("companion", "--volumes-from", "proxy", *LABEL, "-v", "/proc/meminfo:/memory")
     assert read_level(find_inside(server, "companion")) == "discover"
     server.run_script("true", "--volumes-from", "proxy", "-v", f"{PLACE}:/asked.sock")
+    server.run_script("true", *MOUNT, *LABEL, "--device", "/dev/null:/dev/gpu")
     server.run_script("true", "--pid", "container:proxy")
 
 

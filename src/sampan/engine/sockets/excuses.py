@@ -158,6 +158,7 @@ class SocketExcuses(ContainerVerb, kw_only=True):
         own_plans = plan_mounts(ContainerConfig(), replace(host, VolumesFrom=None), lambda _: ())
         question = GapQuestion(
             labels=labels,
+            host=host,
             plans=plans,
             own_destinations=frozenset(plan.point.destination for plan in own_plans),
             volumes_from=volumes_from,

@@ -17,8 +17,14 @@ from sampan.errors import InvalidArgument
 from sampan.lib.labels import MISPLACED, SOCKET, list_near_guards, read_labels
 from sampan.linux.mountinfo import find_mount
 from sampan.linux.mounts import list_mounts_below
+from sampan.wire.containers import HostSettings
 
-SPELLING, PLACE, PROC, VOLUMES_FROM, PID = "spelling", "place", "proc", "volumes-from", "pid"
+SPELLING = "spelling"
+PLACE = "place"
+PROC = "proc"
+KERNEL = "kernel"
+VOLUMES_FROM = "volumes-from"
+PID = "pid"
 
 
 class SocketGap(Struct, frozen=True):
@@ -38,6 +44,7 @@ class GapQuestion(Struct, frozen=True, kw_only=True):
     """A container's own labels and mounts, and the containers with which it shares something."""
 
     labels: Mapping[str, str]
+    host: HostSettings
     plans: Sequence[MountPlan]
     own_destinations: frozenset[str]  # of the mounts that it didn't inherit
     volumes_from: Sequence[Container] = ()
@@ -69,8 +76,12 @@ def find_gaps(question: GapQuestion, sockets: Sequence[Path], exec_root: Path) -
     ]
     labels = read_labels(question.labels)
     if SOCKET in labels:
-        source = find_proc_mount(question.plans)
-        return [*gaps, make_proc_gap(source)] if source else gaps
+        if source := find_proc_mount(question.plans):
+            gaps.append(make_proc_gap(source))
+        if way := _find_kernel_way(question.host):
+            text = f"label {SOCKET} can't restrict a container that could become root by {way}"
+            gaps.append(SocketGap(KERNEL, text, "remove that, or the label"))
+        return gaps
     if MISPLACED in labels:
         gaps.append(make_place_gap(labels[MISPLACED]))
     return [
@@ -92,6 +103,21 @@ def find_proc_mount(plans: Sequence[MountPlan]) -> str:
             for path in map(Path, (source, *list_mounts_below(Path(source)))):
                 if os.path.isdir(path) and find_mount(path).fstype == "proc":  # noqa: PTH112
                     return source
+    return ""
+
+
+def _find_kernel_way(host: HostSettings) -> str:
+    """Return the setting that opens the kernel's settings or a disk of the host, or "". Blocks."""
+    if host.ReadonlyPaths is not None and "/proc/sys" not in host.ReadonlyPaths:
+        return "systempaths=unconfined"  # core_pattern names a program that runs on the host
+    for rule in host.DeviceCgroupRules or ():
+        if not rule.startswith("c"):
+            return f"the rule for devices '{rule}'"
+    for device in host.Devices or ():
+        path = Path(device.PathOnHost)
+        below = path.glob("**/*") if path.is_relative_to("/dev") else ()
+        if any(entry.is_block_device() for entry in (path, *below)):
+            return f"--device {path}"
     return ""
 
 
