@@ -17,6 +17,7 @@ def check_refusal(engine, *words):
 def test_commands_that_an_older_engine_would_misread_are_refused(tmp_path):
     with Upgraded("42acd119").running() as engine:
         check_refusal(engine, "create", *SOCKET, "busybox")
+        check_refusal(engine, "create", "-l", "org.sampan.domain.login=ann", "busybox")
         check_refusal(engine, "trash", "restore", "--replace", "data")
         check_refusal(engine, "events", "--who", "--until", "1s")
         check_refusal(engine, "updates", "rollback", "web")

@@ -3,14 +3,16 @@
 from collections.abc import Mapping
 
 from sampan.client.api import Client
-from sampan.lib.features import RESTRICTED_SOCKETS
+from sampan.lib.features import DOMAIN_ROUTES, RESTRICTED_SOCKETS
 
 
 def require_guards(client: Client, labels: Mapping[str, str]) -> None:
     """Raise EngineTooOld if a label restricts the container, and the engine doesn't know it."""
     if not any("sampan" in key.lower() for key in labels):
         return
-    from sampan.lib.labels import SOCKET, read_labels  # slow to load, and rarely needed
+    from sampan.lib.labels import DOMAIN_LOGIN, SOCKET, read_labels  # slow to load
 
-    if SOCKET in read_labels(labels):
-        client.require(RESTRICTED_SOCKETS, f"the label {SOCKET}")
+    given = read_labels(labels)
+    for label, feature in ((SOCKET, RESTRICTED_SOCKETS), (DOMAIN_LOGIN, DOMAIN_ROUTES)):
+        if label in given:
+            client.require(feature, f"the label {label}")

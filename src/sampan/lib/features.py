@@ -16,6 +16,7 @@ BACKUP_CHOICES = "backup-choices"  # include, exclude, max-dump, plans; projects
 BACKUP_FILES = "backup-files"
 DATA_ROLLBACK = "data-rollback"  # snapshots that belong to a change, and the way back to them
 DOMAINS = "domains"
+DOMAIN_ROUTES = "domain-routes"  # paths, protocols, redirects and logins; `domains release`
 PROJECT_FILES = "project-files"  # GET /sampan/files
 RECORDER = "recorder"
 RESTRICTED_SOCKETS = "restricted-sockets"
@@ -37,7 +38,7 @@ _EARLIER = {
     "Docker/29.10.1+sampan0-2-0 (linux)": _OF_0_2,
 }
 
-FEATURES = (*_OF_0_2, BACKUP_FILES, PROJECT_FILES)  # of this engine
+FEATURES = (*_OF_0_2, BACKUP_FILES, DOMAIN_ROUTES, PROJECT_FILES)  # of this engine
 
 
 def read_features(headers: dict[str, str]) -> frozenset[str]:
