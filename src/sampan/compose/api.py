@@ -12,7 +12,7 @@ from typing import Any
 from sampan.client.api import Client, Hijacked, encode_filters
 from sampan.client.errors import EngineError
 from sampan.client.exchange import Response, quote
-from sampan.lib.features import DATA_ROLLBACK, PROJECT_FILES, ROLLING_UPDATES
+from sampan.lib.features import DATA_ROLLBACK, PROJECT_FILES, ROLLING_UPDATES, UPDATE_FORECAST
 
 Json = dict[str, Any]
 Query = list[tuple[str, str]]
@@ -92,12 +92,16 @@ class EngineApi:
             self.client.post(f"/sampan/projects/{quote(project)}/data", body=body)["Snapshots"]
         )
 
-    def list_unsaved(self, container: str, setting: str) -> dict[str, str]:
-        """Return why a stop-first update would take no snapshot, by volume or bind mount."""
-        path = f"/sampan/containers/{container}/unsaved"
-        with suppress(EngineError):  # an older engine
-            return dict(self.client.get(path, [("snapshot", setting)]))
-        return {}
+    def forecast_update(self, container: str, request: Json) -> Json | None:
+        """Return whether an update would have a pause, and what its failure would do with the data.
+
+        Returns None if the engine can't say: the update itself will name what is wrong.
+        """
+        if self.client.has(UPDATE_FORECAST):
+            with suppress(EngineError):
+                path = f"/sampan/containers/{container}/forecast"
+                return dict(self.client.post(path, body=request))
+        return None
 
     def await_ready(self, container: str) -> None:
         """Wait until a container is ready as in an update. Raises EngineError with the reason."""

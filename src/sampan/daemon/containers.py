@@ -135,11 +135,13 @@ class ContainerWiring:
     @cached_property
     def replacer(self) -> "Replacer":
         """The verb of rolling updates; its modules are loaded on first use."""
+        from sampan.engine.updates.changed_data import ChangedData
         from sampan.engine.updates.data import UpdateData
         from sampan.engine.updates.handover import ContainerHandover
         from sampan.engine.updates.history import KIND, ProjectHistories
         from sampan.engine.updates.readiness import ReadinessWatch
         from sampan.engine.updates.replacer import Replacer
+        from sampan.engine.updates.set_back import SetBack
         from sampan.engine.updates.undo import UpdateUndo
 
         shared, verbs = self._shared, self.lifecycle
@@ -157,7 +159,8 @@ class ContainerWiring:
             remover=verbs.remover,
             logs=verbs.logs,
             watch=watch,
-            data=data,
+            set_back=SetBack(**shared, data=data),
+            changed_data=ChangedData(**shared, histories=histories),
             histories=histories,
         )
         return Replacer(

@@ -6,6 +6,7 @@ from msgspec import Struct
 
 from sampan.daemon.configuration.config import DaemonConfig
 from sampan.daemon.instance import Instance
+from sampan.engine.containers.claims.claims import DataClaims, make_claims
 from sampan.engine.containers.live import Background, LiveContainers
 from sampan.engine.containers.paths import ContainerPaths
 from sampan.engine.containers.registry import KIND, ContainerRegistry
@@ -21,6 +22,7 @@ from sampan.store.gc import GarbageCollector
 from sampan.store.images import ImageStore
 from sampan.store.metadata import Database
 from sampan.store.storage import Storage, open_stores
+from sampan.volumes.store import VolumeStore
 
 
 def open_storage(instance: Instance, workers: Workers) -> Storage:
@@ -59,6 +61,7 @@ class Core(Struct, frozen=True):
     events: EventLog
     containers: ContainerRegistry  # loaded
     live: LiveContainers
+    claims: DataClaims
     background: Background
     paths: ContainerPaths
     image_users: ContainerImageUsers
@@ -71,6 +74,7 @@ class Core(Struct, frozen=True):
         return Shared(
             registry=self.containers,
             live=self.live,
+            claims=self.claims,
             background=self.background,
             paths=self.paths,
             events=self.events,
@@ -97,6 +101,8 @@ async def make_core(
         limits=parse_limits(config.trash),
         workers=workers,
     )
+    live = LiveContainers()
+    volume_store = VolumeStore(documents=storage.documents("volume"), root=instance.volumes)
     return Core(
         config=config,
         instance=instance,
@@ -104,7 +110,8 @@ async def make_core(
         workers=workers,
         events=EventLog(),
         containers=registry,
-        live=LiveContainers(),
+        live=live,
+        claims=make_claims(registry, live, workers, volume_store),
         background=Background(),
         paths=ContainerPaths(
             instance.data_root,

@@ -30,6 +30,7 @@ from sampan.engine.containers.run.pause import Pauser
 from sampan.engine.definitions.model import EngineDefinitions
 from sampan.engine.definitions.service import DefinitionService
 from sampan.engine.disk_usage import DiskUsages
+from sampan.engine.findings import ProblemWatch
 from sampan.engine.jobs.store import JobStore
 from sampan.engine.networks import LocalNetworks
 from sampan.engine.prune_preview import PrunePreview
@@ -55,7 +56,7 @@ from sampan.server.routers.unsupported import make_refusals
 from sampan.server.routers.updates import UpdateRouter
 from sampan.server.routers.volumes import make_copy_routes, make_volume_routes
 from sampan.server.routes import EngineRoute, answer, refresh_before, with_body
-from sampan.volumes.places import BINDS
+from sampan.volumes.place_snapshots import BINDS
 
 
 class LateEngineParts(Struct, frozen=True):
@@ -188,7 +189,9 @@ async def _start_copier(
     )
     await copier.resume_paused()
     replacer = containers.replacer
-    core.background.spawn(replacer.watch.data.keep_expiring(), what="expiry of snapshots")
+    changed = replacer.undoer.changed_data
+    core.background.spawn(changed.keep_expiring(), what="expiry of snapshots")
+    core.events.watches.append(ProblemWatch("changed data", changed.find_problems, "were settled"))
     rollback = DataRollback(
         **core.shared, replacer=replacer, data=replacer.watch.data, copier=copier
     )

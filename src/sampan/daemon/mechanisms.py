@@ -76,7 +76,7 @@ async def start_mechanisms(core: Core, stack: AsyncExitStack) -> Mechanisms:
     )
     await tasks.start()
     stack.push_async_callback(tasks.close)
-    volume_store = VolumeStore(documents=core.storage.documents("volume"), root=instance.volumes)
+    volume_store = core.claims.users.store
     return Mechanisms(
         tasks=tasks,
         layout=layout,

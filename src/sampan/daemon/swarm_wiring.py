@@ -51,7 +51,7 @@ class SwarmWiring:
         self.moving = MovingVolumes(
             copies=Copies(instance.volumes, parts.volume_store),
             volumes=parts.volume_store,
-            containers=core.containers,
+            users=core.claims.users,
             events=core.events,
             workers=core.workers,
         )

@@ -1,6 +1,6 @@
 """The use cases that copy volumes: snapshot, rollback, clone, export, import.
 
-A volume takes part in one of them at a time, and can't be removed or renamed meanwhile.
+Each holds a claim on its volume (containers/claims), which can't be removed or renamed meanwhile.
 """
 
 import asyncio
@@ -12,9 +12,6 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from msgspec import field
-
-from sampan.engine.containers.record import Container
 from sampan.engine.containers.run.pause import Pauser
 from sampan.engine.containers.verb import ContainerVerb
 from sampan.engine.trash.sweeper import TrashSweeper
@@ -31,6 +28,7 @@ from sampan.store.trees.members import NoSpace
 from sampan.store.trees.tree_copy import TreeCopy
 from sampan.volumes.folders import can_clone, remove_folder
 from sampan.volumes.model import LocalVolume, check_name
+from sampan.volumes.places import DataPlace
 from sampan.volumes.snapshots import DATA, VolumeSnapshots, read_archive, write_archive
 from sampan.wire.progress import Progress
 from sampan.wire.volumes import VolumeSnapshotView
@@ -74,7 +72,6 @@ class VolumeCopier(ContainerVerb, kw_only=True):
     pauser: Pauser
     paused: Documents
     sweeper: TrashSweeper
-    _busy: set[str] = field(default_factory=set)
 
     async def resume_paused(self) -> None:
         """Unpause the containers that an earlier version paused for a copy. At start."""
@@ -116,27 +113,32 @@ class VolumeCopier(ContainerVerb, kw_only=True):
 
     async def snapshot(self, name: str, asked: str, progress: CopyState, *, pause: bool) -> str:
         """Take a snapshot, and return its name."""
-        async with self._using(name) as volume, self._drafting() as draft:
+        async with self._copying(name) as (volume, place), self._drafting() as draft:
             snapshots = VolumeSnapshots(volume)
             chosen = await self.workers.run(snapshots.choose_name, asked)
-            await self._copy_volume(volume, draft, progress, pause=pause)
+            await self._copy_volume(place, draft, progress, pause=pause)
             await self.workers.run(snapshots.add, chosen, draft)
         self.events.publish("volume", "snapshot", name, {"snapshot": chosen})
         return chosen
 
     async def remove_snapshot(self, name: str, asked: str) -> None:
-        async with self._using(name) as volume:
+        async with self._copying(name) as (volume, _):
             scratch = self.volumes.store.name_scratch()
             await self.workers.run(VolumeSnapshots(volume).remove, asked, scratch)
 
     async def rollback(self, name: str, asked: str, progress: CopyState) -> str:
         """Give a volume a snapshot's content, and keep its own as `before-rollback`."""
-        async with self._using(name) as volume, self._drafting() as draft:
+        async with self._holding(name) as (volume, place):
+            await self.workers.run(VolumeSnapshots(volume).get, asked)
+            async with self.claims.be_alone([place], "rolled back"):
+                return await self.swap_in(name, asked, progress)
+
+    async def swap_in(self, name: str, asked: str, progress: CopyState) -> str:
+        """Do a rollback, for a caller that is alone in the volume."""
+        async with self._holding(name) as (volume, _), self._drafting() as draft:
             snapshots = VolumeSnapshots(volume)
             found = await self.workers.run(snapshots.get, asked)
-            self._check_stopped(name)
             await self._copy(found.folder / DATA, draft, progress)
-            self._check_stopped(name)
             await self.workers.run(snapshots.roll_back, found.name, draft)
         self.events.publish("volume", "rollback", name, {"snapshot": found.name})
         return found.name
@@ -147,22 +149,22 @@ class VolumeCopier(ContainerVerb, kw_only=True):
         """Make a new volume with the content of a volume, or of one of its snapshots."""
         check_name(new)
         await self.workers.run(self.volumes.store.check_free, new)
-        async with self._using(name) as volume, self._drafting() as draft:
+        async with self._copying(name) as (volume, place), self._drafting() as draft:
             if snapshot:
                 found = await self.workers.run(VolumeSnapshots(volume).get, snapshot)
                 await self._copy(found.folder / DATA, draft, progress)
             else:
-                await self._copy_volume(volume, draft, progress, pause=pause)
+                await self._copy_volume(place, draft, progress, pause=pause)
             await self._create(new, draft)
         return new
 
     async def export(self, name: str, *, pause: bool) -> AsyncIterator[bytes]:
         """Yield a volume's content as a tar; with `pause` from a copy, as a client may be slow."""
-        async with self._using(name) as volume, AsyncExitStack() as held:
+        async with self._copying(name) as (volume, place), AsyncExitStack() as held:
             folder = volume.mountpoint.parent
-            if pause and self._list_writers(name):
+            if pause and await self.claims.users.list_users([place]):
                 folder = await held.enter_async_context(self._drafting())
-                await self._copy_volume(volume, folder, CopyState(), pause=True)
+                await self._copy_volume(place, folder, CopyState(), pause=True)
             async with aclosing(stream_from_thread(partial(write_archive, folder))) as chunks:
                 async for chunk in chunks:
                     yield chunk
@@ -173,41 +175,41 @@ class VolumeCopier(ContainerVerb, kw_only=True):
         async with self._drafting() as draft, AsyncExitStack() as held:
             volume = None
             if await self.workers.run(self.volumes.store.find, name):
-                volume = await held.enter_async_context(self._using(name))
-                await self._check_fillable(volume)
+                volume, place = await held.enter_async_context(self._holding(name))
+                await self._check_empty(volume)
+                await self.claims.check_unused([place])  # no claim yet: the client may be slow
             await stream_to_thread(archive, partial(read_archive, draft))
             await self.workers.run(sync_folder, draft)
             if volume is None:
                 await self._create(name, draft)
             else:
-                await self._check_fillable(volume)
-                await self.workers.run(VolumeSnapshots(volume).exchange, draft)
+                async with self.claims.be_alone([place], "filled"):
+                    await self._check_empty(volume)
+                    await self.workers.run(VolumeSnapshots(volume).exchange, draft)
 
-    async def _check_fillable(self, volume: LocalVolume) -> None:
+    async def _check_empty(self, volume: LocalVolume) -> None:
         if await self.workers.run(lambda: any(volume.mountpoint.iterdir())):
             raise Conflict(f"volume {volume.name} isn't empty", hint="remove it, or name a new one")
-        self._check_stopped(volume.name)
 
     async def _create(self, name: str, draft: Path) -> None:
         mountpoint = self.volumes.store.mountpoint(name)
         await self.volumes.adopt(LocalVolume(name, "local", mountpoint, gotime.now_ns()), draft)
 
     @asynccontextmanager
-    async def _using(self, name: str) -> AsyncIterator[LocalVolume]:
-        """Hold a volume for one copy. Raises NoSuchVolume, Conflict and Unsupported."""
-        if name in self._busy:
-            raise Conflict(f"volume {name} is being copied: try again when that has ended")
-        self._busy.add(name)
-        try:
-            with self.volumes.held(name):
-                volume = await self.volumes.get_settled(name)
-                if await self.workers.run(_is_elsewhere, volume):
-                    raise Unsupported(
-                        f"the data of volume {name} lie outside the engine's directory"
-                    )
-                yield volume
-        finally:
-            self._busy.discard(name)
+    async def _holding(self, name: str) -> AsyncIterator[tuple[LocalVolume, DataPlace]]:
+        """Keep a volume from being removed or renamed. Raises NoSuchVolume and Unsupported."""
+        with self.volumes.held(name):
+            volume = await self.volumes.get_settled(name)
+            place = await self.claims.users.locate(volume=name)
+            if place is None or not place.is_volume:
+                raise Unsupported(f"the data of volume {name} lie outside the engine's directory")
+            yield volume, place
+
+    @asynccontextmanager
+    async def _copying(self, name: str) -> AsyncIterator[tuple[LocalVolume, DataPlace]]:
+        """Hold a volume for one copy. Raises NoSuchVolume, DataClaimed and Unsupported."""
+        async with self._holding(name) as (volume, place), self.claims.copy(place):
+            yield volume, place
 
     @asynccontextmanager
     async def _drafting(self) -> AsyncIterator[Path]:
@@ -218,41 +220,25 @@ class VolumeCopier(ContainerVerb, kw_only=True):
         finally:
             await self.workers.run(remove_folder, draft)
 
-    def _list_running(self, name: str) -> list[Container]:
-        users = map(self.registry.get, self.registry.volumes_in_use().get(name, ()))
-        return [
-            one
-            for one in users
-            if one.state.running
-            or one.id in self.live.starts
-            or self.registry.find_stand_in(one.id)
-        ]
-
-    def _list_writers(self, name: str) -> list[Container]:
-        return [one for one in self._list_running(name) if _may_write(one, name)]
-
-    def _check_stopped(self, name: str) -> None:
-        if running := self._list_running(name):
-            raise Conflict(f"volume {name} is in use", hint=f"stop {_join_names(running)} first")
-
     async def _copy_volume(
-        self, volume: LocalVolume, draft: Path, progress: CopyState, *, pause: bool
+        self, place: DataPlace, draft: Path, progress: CopyState, *, pause: bool
     ) -> None:
         """Copy a volume's content into a draft, and sync that."""
-        writers = [one for one in self._list_writers(volume.name) if not one.state.paused]
-        if writers and not pause:
-            progress.warnings.append(
-                f"{_join_names(writers)} could write during the copy; --pause prevents that"
-            )
-        await self._copy(volume.mountpoint, draft, progress, volume.name if pause else "")
+        writers = await self.claims.users.list_users([place])
+        names = ", ".join(writer.known_name for writer in writers if not writer.state.paused)
+        if names and not pause:
+            progress.warnings.append(f"{names} could write during the copy; --pause prevents that")
+        await self._copy(place.path, draft, progress, [place] if pause else ())
 
-    async def _copy(self, source: Path, draft: Path, progress: CopyState, paused: str = "") -> None:
-        """Copy a tree into a draft while the writers of the volume `paused` are, and sync that.
+    async def _copy(
+        self, source: Path, draft: Path, progress: CopyState, still: Sequence[DataPlace] = ()
+    ) -> None:
+        """Copy a tree into a draft while the writers of `still` are paused, and sync that.
 
         Raises NoSpace.
         """
         progress.total_bytes = await self.workers.run(self._check_room, source, draft)
-        async with self.live.freezes.hold_intact(self.registry, partial(_may_write, name=paused)):
+        async with self.claims.hold_intact(still):
             await self.sweeper.run_with_room(_copy_tree, source, draft, progress)
         await self.workers.run(sync_folder, draft)
         progress.count(0)
@@ -266,19 +252,6 @@ class VolumeCopier(ContainerVerb, kw_only=True):
             if (needed_bytes := measure_allocated(source)) > free_bytes:
                 raise NoSpace(f"a copy of {human_size(needed_bytes)}")
         return size_bytes
-
-
-def _may_write(container: Container, name: str) -> bool:
-    return any(point.name == name != "" and point.rw for point in container.mounts)
-
-
-def _join_names(containers: Sequence[Container]) -> str:
-    return ", ".join(one.name for one in containers)
-
-
-def _is_elsewhere(volume: LocalVolume) -> bool:
-    paths = (volume.mountpoint.parent, volume.mountpoint)
-    return bool(volume.options) or any(path.is_symlink() or path.is_mount() for path in paths)
 
 
 def _copy_tree(source: Path, draft: Path, progress: CopyState) -> None:

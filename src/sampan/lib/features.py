@@ -21,6 +21,7 @@ PROJECT_FILES = "project-files"  # GET /sampan/files
 RECORDER = "recorder"
 RESTRICTED_SOCKETS = "restricted-sockets"
 TRASH_REPLACE = "trash-replace"
+UPDATE_FORECAST = "update-forecast"  # POST /sampan/containers/{id}/forecast
 
 _OF_0_1 = (ROLLING_UPDATES, AUTO_UPDATES, BACKUPS)
 _OF_0_2 = (
@@ -38,7 +39,7 @@ _EARLIER = {
     "Docker/29.10.1+sampan0-2-0 (linux)": _OF_0_2,
 }
 
-FEATURES = (*_OF_0_2, BACKUP_FILES, DOMAIN_ROUTES, PROJECT_FILES)  # of this engine
+FEATURES = (*_OF_0_2, UPDATE_FORECAST, BACKUP_FILES, DOMAIN_ROUTES, PROJECT_FILES)  # of this engine
 
 
 def read_features(headers: dict[str, str]) -> frozenset[str]:

@@ -8,11 +8,12 @@ Every copy is made as a draft beside the volumes, synced, and then renamed into 
 the commit point. The next start deletes drafts. Snapshots lie in their volume's directory, so they
 are renamed, removed and restored with it.
 
-All methods block. Callers keep two from changing one volume at once.
+All methods block. Callers hold a claim on the volume (engine/containers/claims).
 """
 
 import os
 import re
+from collections.abc import Collection
 from contextlib import suppress
 from operator import attrgetter
 from pathlib import Path
@@ -94,19 +95,27 @@ class VolumeSnapshots:
             (one for one in newest if one.name == name or (not name and one.is_users)), None
         )
 
-    def choose(self, pattern: str, time_s: int) -> str:
-        """Return the first matching snapshot, or else a user's last one before a time, or ""."""
-        found = self.list_all()
-        own = [one.name for one in found if re.fullmatch(pattern, one.name)]
-        users = [one.name for one in found if one.is_users and one.taken_ns // NANOS <= time_s]
-        return "".join(own[:1] or users[-1:])
+    def find_first(self, pattern: str) -> VolumeSnapshot | None:
+        """Return the oldest snapshot whose name matches a regular expression."""
+        matching = (
+            snapshot for snapshot in self.list_all() if re.fullmatch(pattern, snapshot.name)
+        )
+        return next(matching, None)
 
-    def expire(self, scratch: Path) -> None:
-        """Delete the engine's own snapshots that are too old or too many."""
+    def find_users_before(self, time_s: int) -> VolumeSnapshot | None:
+        """Return the last snapshot that a user has taken up to a time."""
+        for snapshot in reversed(self.list_all()):
+            if snapshot.is_users and snapshot.taken_ns // NANOS <= time_s:
+                return snapshot
+        return None
+
+    def expire(self, scratch: Path, spared: Collection[str] = ()) -> None:
+        """Delete the engine's own snapshots that are too old or too many, unless `spared`."""
         for kind in (BEFORE_UPDATE, REPLACED):
             own = [one for one in self.list_all() if one.is_automatic and one.name.startswith(kind)]
             for rank, one in enumerate(reversed(own)):
-                if rank >= KEPT or one.taken_ns + KEPT_NS < gotime.now_ns():
+                is_due = rank >= KEPT or one.taken_ns + KEPT_NS < gotime.now_ns()
+                if is_due and one.name not in spared:
                     self.remove(one.name, scratch)
 
     def choose_name(self, asked: str) -> str:

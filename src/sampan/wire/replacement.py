@@ -1,5 +1,7 @@
 """Bodies of this engine's own routes that replace containers and keep the history of that."""
 
+from enum import StrEnum
+
 from sampan.wire.codec import Wire
 from sampan.wire.containers import CreateRequest
 
@@ -49,19 +51,63 @@ class ReplacedContainer(Wire, frozen=True, kw_only=True):
     Differences: str = ""  # from the container that replaced it
 
 
+class DataResult(StrEnum):
+    """What a failed update has left of a place's data."""
+
+    SET_BACK = "set-back"
+    CHANGED = "changed"  # they differ from their snapshot
+    UNKNOWN = "unknown"  # they have no snapshot, and may have been written to
+    OF_DEPENDENCY = "dependency"  # another service's, which the new version could reach
+
+
+class DataOutcome(Wire, frozen=True, kw_only=True):
+    """`Snapshot` has the replaced content of a set-back, or the former data of a changed place."""
+
+    Place: str
+    Result: DataResult
+    Why: str = ""
+    Snapshot: str = ""
+
+
 class FailedUpdate(Wire, frozen=True, kw_only=True):
-    """An update that left the old container in place; with `LeftTraces`, data may have changed."""
+    """An update that left the container `Id` in place; with `LeftTraces`, data may have changed.
+
+    With `IsProblem` the owner has to decide about these data.
+    """
 
     Service: str
+    Id: str = ""
     Differences: str = ""
     Reason: str
     LeftTraces: bool = True
+    Data: list[DataOutcome] = []
+    IsProblem: bool = False
+
+
+class PlaceForecast(Wire, frozen=True, kw_only=True):
+    """What a failed update would do with a place: set it back by itself, or only on request.
+
+    `Obstacle` says why it would have no snapshot. With `IsNews`, no `up` has told the owner yet.
+    """
+
+    Place: str
+    Obstacle: str = ""
+    IsAutomatic: bool = False
+    IsNews: bool = False
+
+
+class UpdateForecast(Wire, frozen=True, kw_only=True):
+    """`Pause` says why the old container would be stopped first; "" for a rolling update."""
+
+    Pause: str
+    Places: list[PlaceForecast]
 
 
 class ProjectChange(Wire, frozen=True, kw_only=True):
     """One entry of a project's history; `Time` is in Unix seconds.
 
-    The names of the change's snapshots begin with `Snapshot`.
+    The names of the change's snapshots begin with `Snapshot`. `ToldBinds` are the bind mounts of
+    which an `up` has said by now that they go back only on request.
     """
 
     Number: int
@@ -71,6 +117,7 @@ class ProjectChange(Wire, frozen=True, kw_only=True):
     Failed: list[FailedUpdate] = []
     Snapshot: str = ""
     DataReturned: bool = False
+    ToldBinds: list[str] = []
 
 
 class DataRollbackRequest(Wire, frozen=True, kw_only=True):

@@ -7,9 +7,10 @@ import pytest
 from msgspec.structs import replace
 
 from integration.containers.waiting import eventually
-from sampan.engine.containers.claims import freeze
+from sampan.engine.containers.claims import claims
 from sampan.engine.containers.record import AFTER, Succession
 from sampan.errors import Conflict
+from sampan.volumes.places import DataPlace
 from sampan.wire.containers import HealthConfig
 
 pytestmark = pytest.mark.anyio
@@ -17,8 +18,9 @@ pytestmark = pytest.mark.anyio
 WRITE = ("sh", "-c", "trap exit TERM; while :; do echo x; usleep 10000; done")
 
 
-def hold(world, **options):
-    return world.live.freezes.hold(world.registry, lambda one: one.name != "other", **options)
+def hold(world, *places):
+    ids = [one.id for one in world.registry.list() if one.name != "other"]
+    return world.shared["claims"].hold_still(places, ids)
 
 
 async def is_writing(world, identifier):
@@ -48,11 +50,11 @@ async def test_it_lasts_until_the_last_holder_leaves_and_shows_nowhere(world):
     assert not {"pause", "unpause", "health_status: unhealthy"} & set(world.story(db))
 
 
-async def test_starts_and_a_users_pause_wait_for_its_end(world):
+async def test_starts_and_a_users_pause_wait_for_its_end(world, tmp_path):
     db, paused = await world.run(*WRITE), await world.run(*WRITE)
     await world.pauser.pause(paused)
-    async with hold(world):
-        late = await world.create(*WRITE)
+    async with hold(world, DataPlace("data", tmp_path)):
+        late = await world.create(*WRITE, Binds=[f"{tmp_path}/inside:/data"])
         verbs = world.starter.start(late), world.pauser.pause(db), world.pauser.unpause(paused)
         waiting = asyncio.gather(*verbs)
         assert not await is_writing(world, paused)
@@ -72,7 +74,7 @@ async def test_a_stop_waits_for_a_while_and_a_kill_breaks_it(world, monkeypatch)
         assert not await is_writing(world, first)
     await stop
     assert not held.broken
-    monkeypatch.setattr(freeze, "STOP_WAITS_S", 0.1)
+    monkeypatch.setattr(claims, "STOP_WAITS_S", 0.1)
     for end in (partial(world.stopper.stop, second), partial(world.stopper.kill, third)):
         async with hold(world) as held:
             await end()
@@ -85,9 +87,7 @@ async def test_it_waits_for_an_update_of_either_half(world):
     await world.registry.update(new, partial(replace, succession=Succession(AFTER, old, "db")))
     for chosen in (old, new):
         with pytest.raises(Conflict, match="db can't be paused: it is being updated"):
-            async with world.live.freezes.hold(
-                world.registry, lambda one, c=chosen: one.id == c, 0.1
-            ):
+            async with world.shared["claims"].hold_still((), [chosen], 0.1):
                 pass
     await world.registry.update(new, partial(replace, succession=None))
 
@@ -106,5 +106,5 @@ async def test_it_ends_with_the_daemon(world, monitor_thaws):
     after = await world.reborn()
     await await_writing(after, db)
     assert not after.state(db).frozen
-    world.live.freezes._frozen.clear()
+    world.shared["claims"].freezes._frozen.clear()
     await holding.__aexit__(None, None, None)

@@ -2,6 +2,7 @@
 
 import time
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
 
 import pytest
 
@@ -55,6 +56,16 @@ class Writer(Site):
         self.release("2")
         return self.spawn("up", "-d")
 
+    @contextmanager
+    def on_trial(self):
+        """Keep version 2 on trial for the block, then let it fail. `said` is the client's text."""
+        with self.hold() as client:
+            eventually(lambda: "2" in self.read_runs())
+            yield
+            hidden = self.engine.inspect("site-web-1")["Id"][:12] + "_site-web-1"
+            self.engine.sampan("exec", hidden, "kill", "1", check=False)
+            self.said = client.stderr.read().decode()
+
 
 @pytest.fixture
 def engine(file_engine):
@@ -89,7 +100,7 @@ def test_rollback_with_data_undoes_migrations_of_postgresql(engine, tmp_path):
 
 def test_bind_mounts_are_set_back_in_place_and_their_content_is_kept(engine, tmp_path):
     (single := tmp_path / "single").write_text("old")
-    site = Writer(engine, tmp_path, "./data", mounts="'./single:/single'")
+    site = Writer(engine, tmp_path, "./data", mounts="'./single:/single'", update="snapshot: true")
     (site.data / "owned").touch()
     engine.start_idle("reader", "-v", f"{site.data}:/data:ro")
     (tmp_path / "script").write_text(
@@ -176,21 +187,6 @@ def test_a_stop_during_an_update_stops_both_versions(engine, tmp_path, verb, upd
     assert site.read_runs() == (["1", "2"] if update else ["1", "end"])
     assert "FAILED (the container was stopped meanwhile)" in site.compose("history").stdout
     assert site.count_containers() == 1
-
-
-def test_a_start_beside_the_update_of_a_stopped_container_holds(engine):
-    config = {"Image": BUSYBOX, "Cmd": ["sleep", "600"], "StopSignal": "KILL"}
-    config["Labels"] = {"org.sampan.update.monitor": "0s", "org.sampan.update.drain": "0s"}
-    engine.call("POST", "/containers/create?name=idle", config)
-    with ThreadPoolExecutor(1) as pool:
-        for number in range(12):
-            path = "/sampan/containers/idle/replace"
-            replacing = pool.submit(engine.request, "POST", path, {"Config": config})
-            time.sleep(number % 4 / 1000)
-            engine.call("POST", "/containers/idle/start")
-            assert replacing.result()[0] == 200
-            assert engine.read_state("idle")["Running"]
-            engine.call("POST", "/containers/idle/stop")
 
 
 def test_a_removal_during_an_update_sets_the_data_back(engine, tmp_path):

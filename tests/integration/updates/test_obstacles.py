@@ -21,7 +21,7 @@ def engine():
 def test_a_migration_that_fills_the_disk_names_the_snapshot_to_return_to(engine, tmp_path):
     site = Writer(engine, tmp_path)
     (tmp_path / "script").write_text("[ $VERSION = 1 ] || cat /dev/zero >/data/junk\n" + SCRIPT)
-    told = r"site_data may have been changed \(the way back to (\S+) failed: no space left"
+    told = r"site_data has changed, and wasn't set back to (\S+) \(the way back failed: no space"
     snapshot = re.search(told, site.fail())[1]
     (site.data / "junk").unlink()
     site.compose("stop")

@@ -3,12 +3,14 @@ from contextlib import ExitStack, closing
 
 import pytest
 
+from sampan.engine.containers.claims.claims import make_claims
 from sampan.engine.containers.live import Background, LiveContainers
 from sampan.engine.containers.paths import ContainerPaths
 from sampan.engine.containers.registry import ContainerRegistry
 from sampan.engine.events import EventLog
 from sampan.lib.concurrency.workers import Workers
 from sampan.store.metadata import Database, Documents
+from sampan.volumes.store import VolumeStore
 
 
 @pytest.fixture
@@ -28,9 +30,13 @@ def paths(tmp_path):
 
 
 @pytest.fixture
-def shared(registry, paths):
+def shared(registry, paths, database):
     """What every verb of containers is made with."""
     own = {"live": LiveContainers(), "background": Background(), "events": EventLog()}
+    store = VolumeStore(
+        documents=Documents(database, "volume"), root=paths.homes.parent / "volumes"
+    )
+    own["claims"] = make_claims(registry, own["live"], Workers(), store)
     return {"registry": registry, "paths": paths, "workers": Workers(), **own}
 
 

@@ -69,6 +69,7 @@ class ProjectPlan(LightRecord, frozen=True, kw_only=True):
     actions: tuple[PlanAction, ...] = ()
     orphans: tuple[ObservedContainer, ...] = ()
     warnings: tuple[str, ...] = ()
+    forecast: tuple[str, ...] = ()  # lines for a dry run, about pauses and set-backs
 
     @property
     def changes(self) -> tuple[PlanAction, ...]:

@@ -22,7 +22,7 @@ from sampan.compose.apply.parallel import gather
 from sampan.compose.apply.progress import Progress
 from sampan.compose.apply.translate import check_supported, name_image
 from sampan.compose.model.model import ComposeService, Project
-from sampan.compose.model.updates import is_sharing, read_snapshot, read_update_settings
+from sampan.compose.model.updates import read_snapshot, read_update_settings
 from sampan.compose.plan.actions import ActionKind, PlanAction, ProjectPlan
 from sampan.compose.plan.images import ImageChoice, list_other_images, plan_images
 from sampan.compose.plan.observe import ObservedProject, observe, observe_images
@@ -130,19 +130,15 @@ class Convergence:
         return apply, self._plan_up(project, observed)
 
     def _plan_up(self, project: Project, observed: ObservedProject) -> ProjectPlan:
-        """Plan, and warn of the data that a failed update couldn't set back."""
+        """Plan, and say what the updates would do to their services and data."""
         plan = plan_up(project, observed, self._wanted.plan)
         self._require_features(plan)
-        warnings = [
-            f"{place} can't be set back if {one.key} fails: {why}"
-            for one in plan.actions
-            if one.kind is ActionKind.REPLACE and one.container
-            if not is_sharing(project, project.services[one.key])
-            for place, why in self._api.list_unsaved(
-                one.container.id, read_snapshot(project, one.key)
-            ).items()
-        ]
-        return replace(plan, warnings=(*observed.warnings, *plan.warnings, *warnings))
+        plan = replace(plan, warnings=(*observed.warnings, *plan.warnings))
+        if any(action.kind is ActionKind.REPLACE for action in plan.actions):
+            from sampan.compose.plan.forecast import add_forecast  # few plans have updates
+
+            return add_forecast(self._api, project, observed, plan)
+        return plan
 
     def _fetch_images(self, actions: Sequence[PlanAction]) -> None:
         """Pull the images side by side, then build those that are asked for or failed to pull."""

@@ -23,8 +23,8 @@ from aiohttp import web
 from msgspec import field
 from msgspec.structs import replace
 
+from sampan.engine.containers.claims.users import DataUsers
 from sampan.engine.containers.record import Container
-from sampan.engine.containers.registry import ContainerRegistry
 from sampan.engine.events import EventLog
 from sampan.errors import Conflict, InvalidArgument, NotFound, SampanError, Unavailable
 from sampan.lib.concurrency import thread_streams
@@ -83,7 +83,7 @@ class MovingVolumes(Collaborator):
 
     copies: Copies
     volumes: VolumeStore
-    containers: ContainerRegistry
+    users: DataUsers
     events: EventLog
     workers: Workers
     member: ManagerCaller | None = None
@@ -115,7 +115,7 @@ class MovingVolumes(Collaborator):
             with self._lock(name) as member:
                 place = await self._locate(member, name, task)
                 mark = place.mark
-                self._check_alone(name, task)
+                await self._check_alone(name, task)
                 if place.source:
                     asked = ContentAsked(volume=name, task=task.id, mark="", last=True)
                     mark = await self._receive(member, place, asked)
@@ -192,7 +192,7 @@ class MovingVolumes(Collaborator):
             )
         await self._check_plain(name)
         if asked.last:
-            self._check_idle(name)
+            await self._check_idle(name)
         known = await self.workers.run(self.copies.knows_pass, name, call.node_id, asked.base)
         base = asked.base if known else ""
 
@@ -207,23 +207,22 @@ class MovingVolumes(Collaborator):
         if (await self.workers.run(self.volumes.get, name)).options:
             raise InvalidArgument(f"volume {name} has options: only plain volumes can be sent")
 
-    def _check_idle(self, name: str) -> None:
+    async def _check_idle(self, name: str) -> None:
         """Raise VolumeBusy while a running container can write to the volume."""
-        for container in self._list_writers(name):
+        for container in await self._list_writers(name):
             raise VolumeBusy(name, f"container {container.name}")
 
-    def _list_writers(self, name: str) -> Iterator[Container]:
-        """Yield the running containers that mount the volume read-write."""
-        for container in self.containers.list_all():
-            written = (one.name for one in container.mounts if one.type == "volume" and one.rw)
-            if container.state.running and name in written:
-                yield container
+    async def _list_writers(self, name: str) -> list[Container]:
+        place = await self.users.locate(volume=name)
+        writers = await self.users.list_users([place] if place else [])
+        # A monitor that mounts the whole machine mustn't tie every volume to it.
+        return [writer for writer in writers if any(point.name == name for point in writer.mounts)]
 
-    def _check_alone(self, name: str, task: Task) -> None:
+    async def _check_alone(self, name: str, task: Task) -> None:
         """Raise NotYet while another task's container writes to the volume; plain ones may share
         it.
         """
-        for container in self._list_writers(name):
+        for container in await self._list_writers(name):
             if container.own_labels.get(f"{LABEL}.task.id", "") not in {"", task.id}:
                 raise NotYet(f"volume {name} is still in use by container {container.name}")
 
@@ -259,12 +258,12 @@ class MovingVolumes(Collaborator):
                 volume_places.OFFERED, VolumeQuestion(volume=name, node=call.node_id)
             )
             await self._check_ours(name)
-            self._check_idle(name)
+            await self._check_idle(name)
             place = VolumePlace(source=source.node, source_name=source.name, addr=source.addr)
             mark = await self._receive(member, place, ContentAsked(volume=name, mark=""))
             if not mark:
                 raise NoSuchVolume(name)
-            self._check_idle(name)
+            await self._check_idle(name)
             await self.workers.run(self.copies.put_in_place, name)
             await member.ask(
                 volume_places.COPIED, VolumeQuestion(volume=name, mark=mark, node=call.node_id)
@@ -294,7 +293,7 @@ class MovingVolumes(Collaborator):
         for name, what in (await self.member.ask(volume_places.OUTDATED, names)).items():
             try:
                 with self._lock(name):
-                    self._check_idle(name)
+                    await self._check_idle(name)
                     await self.workers.run(self._discard, name, what)
             except (SampanError, OSError) as error:
                 log.info(fields("volume.stays", volume=name, why=error))

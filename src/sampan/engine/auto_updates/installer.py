@@ -25,7 +25,7 @@ from sampan.engine.containers.verb import ContainerVerb
 from sampan.engine.definitions.containers import ContainerDefinitions
 from sampan.engine.definitions.model import ContainerDefinition
 from sampan.engine.definitions.order import order_to_start
-from sampan.engine.updates.policy import has_common_volume, read_policy
+from sampan.engine.updates.policy import read_policy
 from sampan.engine.updates.replacer import ReplaceOptions, Replacer
 from sampan.engine.updates.undo import ReplaceFailed
 from sampan.errors import Conflict, NotModified, SampanError
@@ -111,7 +111,7 @@ class Installer(ContainerVerb, kw_only=True):
                     await self._migrate(group, former, release, members[0])
         except SampanError as error:
             if has_migrated:  # a rollback of the data concerns the services that are left, too
-                await self.replacer.histories.note_error(key, _get_reason(error))
+                await self.replacer.histories.note_error(key, _get_reason(error), has_migrated=True)
             raise
 
     # --- one container ----------------------------------------------------------------------------
@@ -141,7 +141,7 @@ class Installer(ContainerVerb, kw_only=True):
             fellow = self._find_running(member.id)
             if fellow is None or fellow.id == old.id or fellow.service != old.service:
                 continue
-            if has_common_volume(old, fellow):
+            if await self.claims.users.have_common_data(old, fellow):
                 await release.on_stop(fellow)
                 await self.replacer.stopper.stop(fellow.id)
 

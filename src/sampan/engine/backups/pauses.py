@@ -1,18 +1,20 @@
-"""Hold the engine's counted pause for a backup's job, for a limited time."""
+"""Hold claims on data for a backup's job, for as long as one of its requests stays open."""
 
 import asyncio
-from collections.abc import AsyncGenerator, Collection
+from collections.abc import AsyncGenerator, Collection, Sequence
 from contextlib import suppress
 from pathlib import Path
 
 import msgspec
 
 from sampan.engine.backups.model import PauseRequest, read_record
-from sampan.engine.backups.sources import is_within
-from sampan.engine.containers.claims.freeze import UPDATE_ENDS_S, Hold
-from sampan.engine.containers.record import Container
+from sampan.engine.containers.claims.claims import UPDATE_ENDS_S
+from sampan.engine.containers.claims.freeze import Hold
+from sampan.engine.containers.registry import PATIENCE_S
 from sampan.engine.containers.run.pause import Pauser
 from sampan.errors import Conflict, NotFound
+from sampan.lib.concurrency.points import StoppingPoint, pass_point
+from sampan.volumes.places import DataPlace
 
 
 class BackupPauses(Pauser):
@@ -22,21 +24,37 @@ class BackupPauses(Pauser):
         """Pause the writers of the paths and the containers `ids`, yield a line with their pids,
         and keep them paused until the generator is closed or the time is up.
         """
-
-        def is_chosen(one: Container) -> bool:
-            sources = (mount.source for mount in one.mounts if mount.rw and mount.source)
-            return one.id in ids or any(is_within(source, wanted.paths) for source in sources)
-
+        places = await self._locate(wanted.paths)
         try:
-            async with self.live.freezes.hold(self.registry, is_chosen) as hold:
+            async with self.claims.hold_still(places, ids) as hold:
                 self._holds[wanted.name] = hold
                 yield msgspec.json.encode(list(hold.pids.values())) + b"\n"
                 await asyncio.sleep(wanted.limit_s)  # a job that hangs can't end it
-                if any(map(is_chosen, self.registry.list_all())):
+                if ids or await self.claims.users.list_possible_writers(places):
                     hold.broken = "it wasn't read in time (--max-pause)"
             await asyncio.Event().wait()
         finally:
             self._holds.pop(wanted.name, None)
+
+    async def keep_alone(self, paths: Sequence[str]) -> AsyncGenerator[bytes, None]:
+        """Have the paths for a restore, yield a line, and keep them until the generator is closed.
+
+        Raises DataInUse and DataClaimed instead.
+        """
+        places = await self._locate(paths)
+        async with self.claims.be_alone(places, "restored", patience_s=PATIENCE_S):
+            await pass_point(StoppingPoint.SETTING_BACK)
+            yield b"{}\n"
+            await asyncio.Event().wait()
+
+    async def list_users(self, paths: Sequence[str]) -> list[str]:
+        """Return the names of the containers for which `keep_alone` would be refused now."""
+        users = await self.claims.users.list_users(await self._locate(paths), by_readers=True)
+        return sorted({user.known_name for user in users})
+
+    async def _locate(self, paths: Sequence[str]) -> list[DataPlace]:
+        places = [await self.claims.users.locate(path=path) for path in paths]
+        return [place for place in places if place]
 
     def explain_broken(self, name: str) -> str:
         """Return why a writer may have run during the named pause; "" if none has."""

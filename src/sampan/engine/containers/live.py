@@ -6,12 +6,11 @@ only. Waiters learn of an exit once it is committed and the container's network 
 
 import asyncio
 import logging
-from collections.abc import Coroutine
+from collections.abc import Awaitable, Callable, Coroutine
 from typing import Any, TypeVar
 
 from msgspec import Struct
 
-from sampan.engine.containers.claims.freeze import Freezes
 from sampan.engine.containers.run.starts import Starts
 from sampan.errors import Conflict
 from sampan.lib.ids import ContainerId
@@ -43,7 +42,8 @@ class LiveContainers:
     def __init__(self) -> None:
         self.starts = Starts()
         self.tasks: dict[ContainerId, ContainerTask] = {}
-        self.freezes = Freezes(self.starts, self.tasks)
+        # Awaited before a run gets a signal that is meant to end it; they must not raise.
+        self.stop_observers: list[Callable[[ContainerId], Awaitable[None]]] = []
         self._exits: _Waiters = {}
         self._removals: _Waiters = {}
         self._attached: _Waiters = {}
@@ -53,6 +53,11 @@ class LiveContainers:
         if identifier not in self.tasks:
             raise NotRunning(identifier)
         return self.tasks[identifier]
+
+    async def announce_stop(self, identifier: ContainerId) -> None:
+        """Let other parts take their clients away from a container that is about to end."""
+        for observer in self.stop_observers:
+            await observer(identifier)
 
     def wait_for_exit(self, identifier: ContainerId) -> asyncio.Future[WaitOutcome]:
         """Return a future that is done at the end of the present or next run."""
@@ -64,10 +69,6 @@ class LiveContainers:
 
     def is_attended(self, identifier: ContainerId) -> bool:
         return identifier in self._attached
-
-    def is_awaited(self, identifier: ContainerId) -> bool:
-        """Return whether somebody waits for the end of the container's run."""
-        return identifier in self._exits
 
     def wait_for_removal(self, identifier: ContainerId) -> asyncio.Future[WaitOutcome]:
         return _add_waiter(self._removals, identifier)

@@ -30,6 +30,7 @@ from sampan.network.model import PublishedPort, SandboxEndpoint
 from sampan.oci.digest import ChainId, Digest
 from sampan.runtime.state import derive
 from sampan.wire.containers import ContainerConfig, CreateRequest, EndpointSettings, HostSettings
+from sampan.wire.replacement import DataOutcome
 
 VERSION = 1
 
@@ -156,7 +157,7 @@ class Succession(Struct, frozen=True):
     `other` is its counterpart, `name` the name that passes between them, and `until_ns` the end of
     a retired container's time for its connections. A successor has the name of its `snapshot`, the
     ports that the old container `listened` on once it only has to get ready, and when it is undone
-    the `report` on its data. `called_off` means that a user has stopped the service.
+    the `outcomes` for its data. `called_off` means that a user has stopped the service.
     """
 
     role: str
@@ -166,6 +167,9 @@ class Succession(Struct, frozen=True):
     snapshot: str = ""
     listened: tuple[int, ...] | None = None
     called_off: bool = False
+    # By place, who else may have written there since. None: an earlier version didn't watch.
+    other_writers: dict[str, str] | None = None
+    outcomes: tuple[DataOutcome, ...] | None = None  # None: an earlier version wrote a `report`
     report: str = ""
 
     @property

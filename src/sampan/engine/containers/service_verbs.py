@@ -16,7 +16,14 @@ from contextlib import suppress
 
 from msgspec.structs import replace
 
-from sampan.engine.containers.record import RETIRED, UNSTARTED, Container
+from sampan.engine.containers.record import (
+    AFTER,
+    RETIRED,
+    UNSTARTED,
+    Container,
+    mark_stop_requested,
+)
+from sampan.engine.containers.registry import PATIENCE_S
 from sampan.engine.containers.run.connect import Connections, ContainerNotConnected
 from sampan.engine.containers.run.pause import Pauser
 from sampan.engine.containers.run.run_resources import together
@@ -51,6 +58,8 @@ class ServiceVerbs(ContainerVerb, kw_only=True):
                 await self.stopper.stop(half.id, timeout_s, signal_name)
 
         if len(halves := self._list_halves(text)) == 1:
+            if halves[0].state.status == "exited":  # a crash is no problem once its owner says so
+                await self.registry.update_anyway(halves[0].id, _mark_ended_on_request)
             await self.stopper.stop(text, timeout_s, signal_name)
             return
         await self._call_off(halves)
@@ -71,12 +80,21 @@ class ServiceVerbs(ContainerVerb, kw_only=True):
                 with suppress(CannotKill, NotFound):
                     await self.stopper.kill(half.id, signal_name)
 
-    async def prepare_removal(self, text: str, *, force: bool) -> None:
-        """Undo a stop-first update of a container that is to be removed: its data go back."""
+    async def prepare_removal(self, text: str, *, force: bool) -> bool:
+        """Undo the stop-first update of a container that is to be removed, with its set-back.
+
+        Returns whether the container is gone with that, as it was the update's hidden successor.
+        """
         named = self.registry.find(text)
-        if named and (force or not named.state.running) and self.registry.find_stand_in(named.id):
+        if named is None or (named.state.running and not force):
+            return False
+        if self.claims.is_superseded(named):
             with suppress(NotModified, NotFound):
                 await self.stop(named.id, 0, "KILL")
+        elif named.succession and named.part.role == AFTER and named.state.pid:
+            await self.stopper.end_by_force(named.id)  # its record says who else has written
+            return await self.live.starts.until(lambda: named.id not in self.registry, PATIENCE_S)
+        return False
 
     async def pause(self, text: str) -> None:
         for half in await self._list_serving(text):
@@ -131,6 +149,10 @@ class ServiceVerbs(ContainerVerb, kw_only=True):
         for half in halves[1:]:
             with suppress(NotFound):
                 await self.registry.update(half.id, _mark_called_off)
+
+
+def _mark_ended_on_request(container: Container) -> Container:
+    return container if container.state.running else mark_stop_requested(container)
 
 
 def _mark_called_off(half: Container) -> Container:

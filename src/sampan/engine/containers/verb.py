@@ -2,6 +2,7 @@
 
 from typing import TypedDict
 
+from sampan.engine.containers.claims.claims import DataClaims
 from sampan.engine.containers.live import Background, LiveContainers
 from sampan.engine.containers.paths import ContainerPaths
 from sampan.engine.containers.record import Container, make_event_attributes
@@ -14,6 +15,7 @@ from sampan.lib.structs import Collaborator
 class Shared(TypedDict):
     registry: ContainerRegistry
     live: LiveContainers
+    claims: DataClaims
     background: Background
     paths: ContainerPaths
     events: EventLog
@@ -25,6 +27,7 @@ class ContainerVerb(Collaborator, kw_only=True):
 
     registry: ContainerRegistry
     live: LiveContainers
+    claims: DataClaims
     background: Background
     paths: ContainerPaths
     events: EventLog

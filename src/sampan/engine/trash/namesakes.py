@@ -10,6 +10,8 @@ from collections.abc import AsyncIterator, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from itertools import count
 
+from sampan.engine.containers.record import Container
+from sampan.engine.containers.registry import PATIENCE_S
 from sampan.engine.containers.run.dependencies import group_to_stop
 from sampan.engine.containers.run.remove import Remover
 from sampan.engine.containers.run.run_resources import together
@@ -18,7 +20,7 @@ from sampan.engine.trash.rules import CONTAINER, NETWORK, REPLACED, VOLUME, Tras
 from sampan.engine.trash.store import Trash
 from sampan.engine.volumes import Volumes
 from sampan.errors import Conflict, NotModified, SampanError
-from sampan.lib.ids import short
+from sampan.lib.ids import ContainerId, short
 
 
 class Namesakes(ContainerVerb, kw_only=True):
@@ -34,35 +36,56 @@ class Namesakes(ContainerVerb, kw_only=True):
 
         Adds to `notes` where things went. Raises Conflict, also if a start fails.
         """
-        volumes = [one.name for one in entries if one.kind == VOLUME]
-        leaving = [self.registry.get(f"/{one.name}") for one in entries if one.kind == CONTAINER]
-        users = self.registry.volumes_in_use()
-        keys = {one.id for one in leaving}.union(*(users.get(name, ()) for name in volumes))
-        running = [one for one in self.registry.list_all() if one.id in keys and one.state.running]
-        for one in running:
-            if not one.kind.is_saved:
-                raise Conflict(f"nothing was restored: {one.name} is in the way", hint="stop it")
-        notes += [
-            f"the newer network {e.name} is used as it is" for e in entries if e.kind == NETWORK
+        volumes = [entry.name for entry in entries if entry.kind == VOLUME]
+        leaving = [
+            self.registry.get(f"/{entry.name}") for entry in entries if entry.kind == CONTAINER
         ]
+        places = [await self.claims.users.locate(volume=name) for name in volumes]
+        swapped = [place for place in places if place and place.is_volume]
+        running = self._list_running(volumes, leaving)
+        own = [container.id for container in (*running, *leaving)]
+        networks = [entry.name for entry in entries if entry.kind == NETWORK]
+        notes += [f"the newer network {name} is used as it is" for name in networks]
         failures: list[str] = []
-        async with AsyncExitStack() as after:
+        async with (
+            AsyncExitStack() as after,
+            self.claims.be_alone(swapped, "restored", own=own, patience_s=PATIENCE_S),
+        ):
             for group in group_to_stop(running, self.registry.find):
-                for one in group:
-                    after.push_async_callback(self._start, one.name, failures)
+                for container in group:
+                    after.push_async_callback(self._start, container.name, failures)
                 with suppress(NotModified):
-                    await together(*(self.remover.stopper.stop(one.id) for one in group))
-            for one in leaving:
+                    await together(*(self.remover.stopper.stop(member.id) for member in group))
+            for container in leaving:
                 with removing_for(REPLACED):
-                    await self.remover.remove(one.id)
-                if self.trash.find(one.id):
-                    notes.append(f"the newer container {one.name} is in the trash: {short(one.id)}")
+                    await self.remover.remove(container.id)
+                if self.trash.find(container.id):
+                    where = f"in the trash: {short(container.id)}"
+                    notes.append(f"the newer container {container.name} is {where}")
             for name in volumes:
                 new = await self._rename(name)
                 notes.append(f"the newer data of {name} are in the volume {new}")
             yield
         if failures:
             raise Conflict("\n".join(["all was restored, but:", *failures, *notes]))
+
+    def _list_running(self, volumes: list[str], leaving: list[Container]) -> list[Container]:
+        """Return the running containers that have one of the names, or name one of the volumes.
+
+        Raises Conflict if one of them can't be stopped and started again.
+        """
+        named = {container.id for container in leaving}
+        for name in volumes:
+            named.update(map(ContainerId, self.registry.volumes_in_use().get(name, ())))
+        updated = self.claims.users.list_updated()
+        running = []
+        for container in self.registry.list_all():
+            if container.id in named and (container.state.running or container.id in updated):
+                if container.id in updated or not container.kind.is_saved:
+                    message = f"nothing was restored: {container.known_name} is in the way"
+                    raise Conflict(message, hint="stop it")
+                running.append(container)
+        return running
 
     async def _rename(self, name: str) -> str:
         taken = {one.name for one in await self.workers.run(self.volumes.store.list)}

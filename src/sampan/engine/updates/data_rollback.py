@@ -1,25 +1,34 @@
 """`rollback --with-data`: return services, and those they depend on, to the data before a change.
 
 Each place goes back to the snapshot that the change took, or else to the last one that a user took
-before it. After a crash the client asks again; the content that was replaced at first stays.
+before it. After a failed update that has named snapshots, only the change's own count: the command
+that it printed does no more than it said. After a crash the client asks again; the content that was
+replaced at first stays.
 """
 
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from contextlib import AsyncExitStack, suppress
+from functools import partial
 
+from sampan.engine.containers.claims.users import is_touched
 from sampan.engine.containers.record import Container
 from sampan.engine.containers.run.dependencies import group_to_stop
 from sampan.engine.containers.verb import ContainerVerb
 from sampan.engine.updates.data import UpdateData
+from sampan.engine.updates.outcomes import has_way_back
 from sampan.engine.updates.replacer import Replacer
 from sampan.engine.volume_copies import CopyState, VolumeCopier
 from sampan.errors import Conflict, NotFound, NotModified
+from sampan.lib.concurrency.points import StoppingPoint, pass_point
 from sampan.volumes.places import DataPlace
-from sampan.volumes.snapshots import BEFORE_ROLLBACK, name_replaced
+from sampan.volumes.snapshots import BEFORE_ROLLBACK, VolumeSnapshot, name_replaced
 from sampan.wire.replacement import DataRollbackRequest, DataRollbackResult, ProjectChange
 
+BACKUP_ENDS_S = 900.0
 _HINT = "with `x-sampan.update.snapshot: true`, each update takes one"
+
+Chosen = Mapping[DataPlace, VolumeSnapshot]
 
 
 class DataRollback(ContainerVerb, kw_only=True):
@@ -33,88 +42,137 @@ class DataRollback(ContainerVerb, kw_only=True):
         Raises NotFound for missing snapshots and Conflict for other users, before any change.
         """
         own = list(map(self.registry.get, asked.Changes))
-        members = {one.id: one for one in [*own, *self.data.list_needed(own)]}
-        if busy := [one for one in members.values() if self.registry.list_counterparts(one.id)]:
-            raise Conflict(f"container {busy[0].name} is being updated: try again afterwards")
-        chosen: dict[DataPlace, str] = {}
-        for one in own:
-            change = await self.replacer.histories.get_first_attempt(project, asked.Changes[one.id])
-            chosen |= await self._choose(one, change, is_replaced=one.id in asked.Replaced)
-        snapshots = {place: name for place, name in chosen.items() if name}
-        for place in snapshots:
-            for user in await self.data.list_users(place, writable=not place.is_volume):
-                if user.id not in members:
-                    raise Conflict(f"volume {place.name} is also used by {user.name}: stop it")
-        if not snapshots:
-            raise NotFound("found no snapshot from before the change", hint=_HINT)
+        members = [*own, *self.data.list_needed(own)]
+        for member in members:
+            if self.registry.list_counterparts(member.id):
+                raise Conflict(f"container {member.name} is being updated: try again afterwards")
+        chosen = await self._choose_all(project, own, asked)
+        users = [
+            member
+            for member in members
+            if member in own
+            or is_touched(chosen, await self.claims.users.list_uses(member), by_readers=True)
+        ]
+        stopped = [user.id for user in users]
+        for place in chosen:
+            await self.claims.check_unused([place], own=stopped, swaps=place.is_volume)
         if not asked.DryRun:
-            users = [
-                one
-                for one in members.values()
-                if one in own
-                or snapshots.keys() & await self.data.list_places([one], writable=False)
-            ]
-            work = self._restore(snapshots, users, asked.Replaced)
+            work = self._restore(chosen, users, asked.Replaced)
             await self.background.finish(work, what=f"return the data of {project}")
             await self.replacer.histories.note_data_returned(project, asked.Changes.values())
-        return DataRollbackResult(Snapshots={place.name: name for place, name in chosen.items()})
+        names = {place.name: "" for place in await self.claims.users.list_written(members)}
+        names |= {place.name: snapshot.name for place, snapshot in chosen.items()}
+        return DataRollbackResult(Snapshots=names)
+
+    # --- which snapshots --------------------------------------------------------------------------
+
+    async def _choose_all(
+        self, project: str, own: Sequence[Container], asked: DataRollbackRequest
+    ) -> Chosen:
+        """Return the snapshot for each place that has one: of two changes, the earlier one's."""
+        candidates: list[tuple[DataPlace, VolumeSnapshot]] = []
+        for container in own:
+            number = asked.Changes[container.id]
+            attempts = await self.replacer.histories.list_attempts(project, number)
+            is_replaced = container.id in asked.Replaced
+            candidates += (await self._choose(container, attempts, is_replaced=is_replaced)).items()
+        if not candidates:
+            raise NotFound("found no snapshot from before the change", hint=_HINT)
+        candidates.sort(key=lambda pair: (pair[1].is_users, pair[1].taken_ns))
+        best = {place.path: (place, snapshot) for place, snapshot in reversed(candidates)}
+        return dict(sorted(best.values(), key=lambda pair: not pair[0].is_volume))
 
     async def _choose(
-        self, container: Container, change: ProjectChange, *, is_replaced: bool
-    ) -> dict[DataPlace, str]:
-        """Return the snapshot, or "", for each place of a container and of its dependencies."""
-        own = await self.data.list_places([container])
-        needed = await self.data.list_places(self.data.list_needed([container]))
-        found = {}
-        for one in [*own, *needed]:
+        self, container: Container, attempts: Sequence[ProjectChange], *, is_replaced: bool
+    ) -> Chosen:
+        """Return the snapshots for a container's and its dependencies' places. Raises NotFound."""
+        own = await self.claims.users.list_written([container])
+        needed = await self.claims.users.list_written(self.data.list_needed([container]))
+        is_named = not is_replaced and any(
+            has_way_back(failure.Data) for failure in attempts[-1].Failed
+        )
+        of_change = "|".join(re.escape(attempt.Snapshot) for attempt in attempts)
+        chosen = {}
+        for place in [*own, *needed]:
+            stored = self.data.get_snapshots(place).stored
             # A migration service writes before the snapshot that is taken at the container's stop.
-            pattern = re.escape(change.Snapshot) + (
-                "" if one in own and one in needed else "(-.*)?"
-            )
-            found[one] = await self.workers.run(one.snapshots.choose, pattern, change.Time)
-        lacking = [one for one in own if is_replaced and not found[one]]
-        lacking += needed * (not any(map(found.get, needed)))
-        for place in lacking:
-            if (
-                place.is_volume
-                and not (await self.copier.volumes.get_settled(place.name)).anonymous
-            ):
-                message = f"volume {place.name} has no snapshot from before the change"
-                raise NotFound(message, hint=_HINT)
-        return found
+            is_migrated = place in own and place in needed and not is_named
+            pattern = of_change if is_migrated else f"({of_change})(-.*)?"
+            snapshot = await self.workers.run(stored.find_first, pattern)
+            if snapshot is None and not is_named:
+                snapshot = await self.workers.run(stored.find_users_before, attempts[0].Time)
+            if snapshot:
+                chosen[place] = snapshot
+        if is_replaced:
+            await self._refuse_named_volumes([place for place in own if place not in chosen])
+        if not is_named and chosen.keys().isdisjoint(needed):
+            await self._refuse_named_volumes(needed)
+        return chosen
+
+    async def _refuse_named_volumes(self, unsaved: Sequence[DataPlace]) -> None:
+        """Raise NotFound if a place without a snapshot is a volume that somebody has named."""
+        for place in unsaved:
+            if place.is_volume:
+                volume = await self.copier.volumes.get_settled(place.name)
+                if not volume.anonymous:
+                    message = f"volume {place.name} has no snapshot from before the change"
+                    raise NotFound(message, hint=_HINT)
+
+    # --- the way back -----------------------------------------------------------------------------
 
     async def _restore(
-        self, snapshots: Mapping[DataPlace, str], users: list[Container], replaced: Sequence[str]
+        self, chosen: Chosen, users: list[Container], replaced: Collection[str]
     ) -> None:
         """Restore all snapshots while their users are stopped; undo all if one fails."""
-        users = [one for group in group_to_stop(users, self.registry.find) for one in group]
-        kept = name_replaced()
-        async with AsyncExitStack() as undo:
-            for one in users:
-                await self.live.freezes.wait(one)  # a backup comes first
-                with suppress(NotModified):
-                    await self.replacer.stopper.stop(one.id)
-                    undo.push_async_callback(self._start, one)
-            stopped = {one.id for one in users}  # nobody may start them on half of the data
-            async with self.live.freezes.hold(self.registry, lambda one: one.id in stopped):
-                for place, name in snapshots.items():
-                    if place.is_volume:
-                        await self.copier.rollback(place.name, name, CopyState())
-                        undo.push_async_callback(
-                            self.copier.rollback, place.name, BEFORE_ROLLBACK, CopyState()
-                        )
-                    elif await self.workers.run(place.set_back, name, kept):
-                        undo.push_async_callback(
-                            self.workers.run, place.set_back, kept, name_replaced()
-                        )
-            undo.pop_all()
-        for one in reversed(users):  # also those that a killed daemon had stopped for this
-            if one.id not in replaced and self.registry.get(one.id).state.manually_stopped:
-                await self._start(one)
+        users = [user for group in group_to_stop(users, self.registry.find) for user in group]
+        be_alone = partial(
+            self.claims.be_alone,
+            purpose="rolled back",
+            own=[user.id for user in users],
+            patience_s=BACKUP_ENDS_S,
+        )
+        volumes = [place for place in chosen if place.is_volume]
+        binds = [place for place in chosen if not place.is_volume]
+        async with AsyncExitStack() as restarts:
+            async with be_alone(volumes), be_alone(binds, swaps=False):
+                for user in users:
+                    with suppress(NotModified):
+                        await self.replacer.stopper.stop(user.id)
+                        restarts.push_async_callback(self._start, user)
+                await self._refuse_open_files(chosen)
+                await pass_point(StoppingPoint.SETTING_BACK)
+                await self._restore_places(chosen)
+            restarts.pop_all()
+        for user in reversed(users):  # also those that a killed daemon had stopped for this
+            if user.id not in replaced and self.registry.get(user.id).state.manually_stopped:
+                await self._start(user)
                 try:
-                    await self.replacer.check_first(one.id)
+                    await self.replacer.check_first(user.id)
                 except Conflict as error:
                     raise Conflict(f"the data are back, but {error.message}") from error
+
+    async def _refuse_open_files(self, places: Collection[DataPlace]) -> None:
+        """Raise Conflict if a program of the host would go on writing to a replaced file."""
+        for place in places:
+            find = partial(self.data.get_snapshots(place).find_holder, writers_only=True)
+            if holder := await self.workers.run(find):
+                message = f"nothing was set back: {holder} writes to a file in {place.name}"
+                raise Conflict(message, hint="stop it first")
+
+    async def _restore_places(self, chosen: Chosen) -> None:
+        kept_name = name_replaced()
+        async with AsyncExitStack() as undo:
+            for place, snapshot in chosen.items():
+                snapshots = self.data.get_snapshots(place)
+                if place.is_volume:
+                    swap_in = partial(self.copier.swap_in, place.name, progress=CopyState())
+                    await swap_in(snapshot.name)
+                    undo.push_async_callback(swap_in, BEFORE_ROLLBACK)
+                elif not await self.workers.run(snapshots.equals, snapshot):
+                    kept = await self.workers.run(snapshots.set_back, snapshot, kept_name)
+                    return_to_kept = partial(snapshots.set_back, kept, name_replaced())
+                    undo.push_async_callback(self.workers.run, return_to_kept)
+            undo.pop_all()
 
     async def _start(self, container: Container) -> None:
         with suppress(NotModified):  # a user was quicker

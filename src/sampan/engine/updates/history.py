@@ -1,5 +1,7 @@
 """The last changes of each project or lone container, and what it takes to make them again.
 
+A history's key is `Container.history_key`, so it follows a container through `rename`.
+
 A client notes a change before it begins, so that no crash loses it. A noted container counts as
 replaced once it is gone; the next note drops those that still exist. A history ends with its
 project's last container: a rollback after `down` and `up` would go to some much older version.
@@ -20,7 +22,7 @@ from sampan.engine.containers.record import RETIRED, Container
 from sampan.engine.containers.verb import ContainerVerb
 from sampan.engine.definitions.containers import ContainerDefinitions
 from sampan.engine.events import EngineEvent
-from sampan.engine.updates.data import MAY_BE_CHANGED, UpdateData
+from sampan.engine.updates.data import UpdateData
 from sampan.engine.updates.differences import describe_differences
 from sampan.errors import NotFound, SampanError
 from sampan.lib.go import gotime
@@ -85,166 +87,248 @@ class ProjectHistories(ContainerVerb, kw_only=True):
         async with self._writing:
             await self.workers.run(self.documents.remove, project)
 
+    # --- reading ----------------------------------------------------------------------------------
+
     def list_changes(self, project: str, *, failed: bool = False) -> list[ProjectChange]:
         """Return the last changes that replaced a container, or also `failed`, oldest first."""
-        found = [
-            replace(change, Replaced=[one for one in change.Replaced if self._is_replaced(one.Id)])
-            for change in self._changes.get(project, ())
-        ]
-        return _keep_last([one for one in found if one.Replaced or (failed and one.Failed)])
+        listed = []
+        for change in self._changes.get(project, ()):
+            replaced = [former for former in change.Replaced if self._is_replaced(former.Id)]
+            if replaced or (failed and change.Failed):
+                listed.append(replace(change, Replaced=replaced))
+        return _keep_last(listed)
+
+    def list_all_changes(self) -> list[ProjectChange]:
+        """Return the stored changes of all histories; those of each come oldest first."""
+        return [change for changes in self._changes.values() for change in changes]
+
+    def list_told_binds(self, project: str) -> list[str]:
+        """Return the bind mounts of which an `up` has said that they go back only on request."""
+        changes = self._changes.get(project, ())
+        return max((change.ToldBinds for change in changes), key=len, default=[])
 
     async def describe_changes(self, project: str, *, failed: bool) -> list[ProjectChange]:
         """List the changes, with each container's differences from the one that replaced it."""
-        present = (one for one in self.registry.list_all() if one.history_key == project)
-        later = {one.name: await self._describe(one) for one in present}
-        found: list[ProjectChange] = []
+
+        def name_line(version: ReplacedContainer) -> str:
+            return "" if project.startswith("/") else version.Name  # a lone one may be renamed
+
+        later = {}
+        for container in self.registry.list():
+            if container.history_key == project:
+                version = await self._describe(container)
+                later[name_line(version)] = version
+        changes: list[ProjectChange] = []
         for change in reversed(self.list_changes(project, failed=failed)):
-            described = [
-                replace(one, Differences=describe_differences(one, later.get(one.Name, one)))
-                for one in change.Replaced
-            ]
-            later |= {one.Name: one for one in described}
-            found.insert(0, replace(change, Replaced=described))
-        return found
+            described = []
+            for former in change.Replaced:
+                heir = later.get(name_line(former), former)
+                described.append(replace(former, Differences=describe_differences(former, heir)))
+            later |= {name_line(former): former for former in described}
+            changes.insert(0, replace(change, Replaced=described))
+        return changes
 
     async def _describe(self, container: Container) -> ReplacedContainer:
-        found = await self.definitions.export(container)
-        images = [found.ImageId, *(one.ImageId for one in found.Mounts if one.ImageId)]
+        definition = await self.definitions.export(container)
+        mounted = [mount.ImageId for mount in definition.Mounts if mount.ImageId]
         return ReplacedContainer(
-            Id=found.Id, Name=found.Name, Images=images, Config=found.Request, Files=found.Files
+            Id=definition.Id,
+            Name=definition.Name,
+            Images=[definition.ImageId, *mounted],
+            Config=definition.Request,
+            Files=definition.Files,
         )
 
-    async def get_first_attempt(self, project: str, number: int) -> ProjectChange:
-        """Return a change, or the first of the equal attempts that failed just before it."""
+    async def list_attempts(self, project: str, number: int) -> list[ProjectChange]:
+        """Return a change, after the equal attempts that failed just before it."""
         changes = await self.describe_changes(project, failed=True)
-        changes = [one for one in changes if one.Number <= number]
+        changes = [change for change in changes if change.Number <= number]
         if not changes or changes[-1].Number != number:
             raise NotFound(f"project {project} has no change {number}")
-        found = changes.pop()
-        while changes and _is_retried(changes[-1], found):
-            found = changes.pop()
-        return found
-
-    async def note_data_returned(self, project: str, numbers: Collection[int]) -> None:
-        async with self._writing:
-            changes = self._changes.get(project, ())
-            marked = [
-                replace(one, DataReturned=True) if one.Number in numbers else one for one in changes
-            ]
-            await self._store(project, marked)
-
-    async def note_change(
-        self, project: str, command: str, containers: Sequence[str], snapshot: Sequence[str] = ()
-    ) -> None:
-        """Note containers that are about to be replaced, if any. Raises NoSuchContainer.
-
-        Then save the data of the containers in `snapshot`, and of their dependencies.
-        """
-        async with self._writing:
-            changes = [
-                replace(change, Replaced=left)
-                for change in self._changes.get(project, ())
-                for left in [[one for one in change.Replaced if not self._was_spared(one.Id)]]
-                if left or change.Failed
-            ]
-            changes = _keep_last(changes)
-            if containers:
-                noted = [await self._describe(self.registry.get(one)) for one in containers]
-                change = replace(_begin_change(changes, command), Replaced=noted)
-                # A change that has just given way to this one may still be taking its snapshot.
-                for one in self._changes.get(project, ()):
-                    if one.Snapshot.rstrip("x") == change.Snapshot:
-                        change = replace(change, Snapshot=f"{one.Snapshot}x")
-                changes.append(change)
-            await self._store(project, changes)
-        if containers and snapshot:
-            await self.data.save_all(list(map(self.registry.get, snapshot)), changes[-1].Snapshot)
+        attempts = [changes.pop()]
+        while changes and _is_retried(changes[-1], attempts[0]):
+            attempts.insert(0, changes.pop())
+        return attempts
 
     def name_snapshot(self, old: Container) -> str:
         """Return how the names of the snapshots begin for the change that replaces a container."""
         changes = self._changes.get(old.history_key, ())
         return (_find_noted(changes, old.id) or _begin_change(changes, "")).Snapshot
 
-    async def note_failure(self, old: Container, new: Container, reason: str, report: str) -> None:
-        """Enter an update that was undone; `report` is about its data."""
-        failure = FailedUpdate(
-            Service=old.own_labels.get(SERVICE_LABEL, old.name),
-            Differences=describe_differences(await self._describe(old), await self._describe(new)),
-            Reason=reason,
-            LeftTraces=MAY_BE_CHANGED in report,
-        )
-        async with self._writing:
-            changes = list(self._changes.get(project := old.history_key, ()))
-            if (change := _find_noted(changes, old.id)) is None:
-                changes.append(change := _begin_change(changes, "update"))
-            left = [one for one in change.Replaced if one.Id != old.id]
-            ended = replace(change, Replaced=left, Failed=[*change.Failed, failure])
-            with suppress(SampanError, OSError):  # a full disk is no reason to stop an undo
-                await self._store(project, [ended if one is change else one for one in changes])
+    def map_images(self) -> dict[str, int]:
+        """Map the images that a rollback may need to how many changes ago they were replaced."""
+        since_s = gotime.now_ns() // NANOS - IMAGES_KEPT_S
+        ages: dict[str, int] = {}
+        for noted in self._changes.values():
+            for age, change in self._rank_changes(noted):
+                if age == 0 or change.Time > since_s:
+                    for image in _list_images(change):
+                        ages[image] = min(age, ages.get(image, age))
+        return ages
 
-    async def note_error(self, project: str, error: str) -> None:
-        """Enter why the last change ended before it came to the containers that are left."""
+    def _rank_changes(self, noted: Sequence[ProjectChange]) -> list[tuple[int, ProjectChange]]:
+        """Return the done changes with the count of later ones; also the one that may be going."""
+        done = [
+            change
+            for change in noted
+            if any(self._is_replaced(former.Id) for former in change.Replaced)
+        ]
+        return [*enumerate(reversed(done)), *enumerate(noted[-1:])]
+
+    def _was_spared(self, identifier: str) -> bool:
+        """Return whether a noted container is still there, and no update is at work on it."""
+        container = self.registry.find(identifier)
+        if container is None or container.succession:
+            return False
+        return not self.registry.list_counterparts(container.id)
+
+    def _is_replaced(self, identifier: str) -> bool:
+        container = self.registry.find(identifier)
+        return container is None or bool(container.succession and container.part.role == RETIRED)
+
+    # --- writing ----------------------------------------------------------------------------------
+
+    async def note_change(
+        self,
+        project: str,
+        command: str,
+        containers: Sequence[str],
+        snapshot: Sequence[str] = (),
+        *,
+        joining: str = "",
+    ) -> None:
+        """Note containers that are about to be replaced, if any. Raises NoSuchContainer.
+
+        With `joining`, they are added to the change that has noted that container. Then save the
+        data of the containers in `snapshot`, and of their dependencies.
+        """
+        async with self._writing:
+            changes = _keep_last(self._drop_spared(project))
+            going = list(map(self.registry.get, containers))
+            change = _find_noted(changes, joining)
+            if change is not None:
+                added = [await self._describe(container) for container in going]
+                joined = replace(change, Replaced=[*change.Replaced, *added])
+                changes[changes.index(change)] = joined
+            elif going:
+                change = await self._begin_replacing(project, changes, command, going)
+                changes.append(change)
+            await self._store(project, changes)
+        if change is not None and snapshot:
+            await self.data.save_all(list(map(self.registry.get, snapshot)), change.Snapshot)
+
+    def _drop_spared(self, project: str) -> list[ProjectChange]:
+        """Return the stored changes without the containers that they never came to."""
+        changes = []
+        for change in self._changes.get(project, ()):
+            replaced = [former for former in change.Replaced if not self._was_spared(former.Id)]
+            if replaced or change.Failed:
+                changes.append(replace(change, Replaced=replaced))
+        return changes
+
+    async def _begin_replacing(
+        self,
+        project: str,
+        earlier: Sequence[ProjectChange],
+        command: str,
+        going: Sequence[Container],
+    ) -> ProjectChange:
+        change = _begin_change(earlier, command)
+        # A change that has just given way to this one may still be taking its snapshot.
+        for stored in self._changes.get(project, ()):
+            if stored.Snapshot.rstrip("x") == change.Snapshot.rstrip("x"):
+                change = replace(change, Snapshot=f"{stored.Snapshot}x")
+        told = set(self.list_told_binds(project))
+        if command == "up":
+            places = await self.claims.users.list_written(going)
+            told |= {place.name for place in places if not place.is_volume}
+        replaced = [await self._describe(container) for container in going]
+        return replace(change, Replaced=replaced, ToldBinds=sorted(told))
+
+    async def note_failure(self, old: Container, new: Container, failure: FailedUpdate) -> None:
+        """Enter an update that was undone."""
+        differences = describe_differences(await self._describe(old), await self._describe(new))
+        async with self._writing:
+            changes = list(self._changes.get(old.history_key, ()))
+            change = _find_noted(changes, old.id)
+            if change is None:
+                change = _begin_change(changes, "update")
+                change = replace(change, Snapshot=new.part.snapshot.rpartition("-")[0])
+                changes.append(change)
+            changes[changes.index(change)] = replace(
+                change,
+                Replaced=[former for former in change.Replaced if former.Id != old.id],
+                Failed=[*change.Failed, replace(failure, Differences=differences)],
+            )
+            try:
+                await self._store(old.history_key, changes)
+            except (SampanError, OSError):  # a full disk is no reason to stop an undo
+                self._changes[old.history_key] = changes
+
+    async def note_error(self, project: str, error: str, *, has_migrated: bool = False) -> None:
+        """Enter why the last change ended before it came to the containers that are left.
+
+        If it `has_migrated` data, all of its services have traces for `rollback --with-data`.
+        """
         async with self._writing:
             *changes, last = self._changes.get(project) or [_begin_change((), "")]
-            left = [one.Config.Labels or {} for one in last.Replaced if self._was_spared(one.Id)]
-            if left and not last.Failed:
-                services = dict.fromkeys(labels.get(SERVICE_LABEL, "") for labels in left)
-                failed = [FailedUpdate(Service=one, Reason=error) for one in services]
-                await self._store(project, [*changes, replace(last, Failed=failed)])
+            if last.Failed and not has_migrated:
+                return
+            failed = {failure.Service: replace(failure, LeftTraces=True) for failure in last.Failed}
+            for former in last.Replaced:
+                if self._was_spared(former.Id):
+                    service = (former.Config.Labels or {}).get(SERVICE_LABEL, "")
+                    failed.setdefault(service, FailedUpdate(Service=service, Reason=error))
+            if failed:
+                await self._store(project, [*changes, replace(last, Failed=list(failed.values()))])
+
+    async def note_data_returned(self, project: str, numbers: Collection[int]) -> None:
+        async with self._writing:
+            changes = [
+                replace(change, DataReturned=True) if change.Number in numbers else change
+                for change in self._changes.get(project, ())
+            ]
+            await self._store(project, changes)
 
     async def _store(self, project: str, changes: list[ProjectChange]) -> None:
         if changes != self._changes.get(project, []):
             await self.workers.run(self.documents.put, project, msgspec.json.encode(changes))
             self._changes[project] = changes
 
-    def map_images(self) -> dict[str, int]:
-        """Map the images that a rollback may need to how many changes ago they were replaced."""
-        since_s = gotime.now_ns() // NANOS - IMAGES_KEPT_S
-        found = [
-            (ago, image)
-            for noted in self._changes.values()
-            for done in [[c for c in noted if any(self._is_replaced(one.Id) for one in c.Replaced)]]
-            for ago, change in [*enumerate(reversed(done)), *enumerate(noted[-1:])]
-            if not ago or change.Time > since_s
-            for replaced in change.Replaced
-            for image in replaced.Images
-        ]
-        return {image: ago for ago, image in sorted(found, reverse=True)}
-
-    def _was_spared(self, identifier: str) -> bool:
-        """Return whether a noted container is still there, and no update is at work on it."""
-        found = self.registry.find(identifier)
-        return bool(
-            found and not found.succession and not self.registry.list_counterparts(found.id)
-        )
-
-    def _is_replaced(self, identifier: str) -> bool:
-        found = self.registry.find(identifier)
-        return found is None or bool(found.succession and found.succession.role == RETIRED)
-
 
 def _begin_change(earlier: Sequence[ProjectChange], command: str) -> ProjectChange:
-    number, now_ns = earlier[-1].Number + 1 if earlier else 1, gotime.now_ns()
-    name = f"{BEFORE_UPDATE}{format_time(now_ns)}.{number}"
-    time_s = now_ns // NANOS
-    return ProjectChange(Number=number, Time=time_s, Command=command, Replaced=[], Snapshot=name)
+    number = earlier[-1].Number + 1 if earlier else 1
+    now_ns = gotime.now_ns()
+    return ProjectChange(
+        Number=number,
+        Time=now_ns // NANOS,
+        Command=command,
+        Replaced=[],
+        Snapshot=f"{BEFORE_UPDATE}{format_time(now_ns)}.{number}",
+    )
 
 
 def _find_noted(changes: Sequence[ProjectChange], identifier: str) -> ProjectChange | None:
-    noted = (one for one in reversed(changes) if any(identifier == c.Id for c in one.Replaced))
-    return next(noted, None)
+    for change in reversed(changes):
+        if any(former.Id == identifier for former in change.Replaced):
+            return change
+    return None
+
+
+def _list_images(change: ProjectChange) -> list[str]:
+    return [image for former in change.Replaced for image in former.Images]
 
 
 def _keep_last(changes: list[ProjectChange]) -> list[ProjectChange]:
     """Return the last changes; failed ones displace none that a rollback can undo."""
-    done, failed = (
-        [one for one in changes if bool(one.Replaced) is is_done] for is_done in (True, False)
-    )
+    done = [change for change in changes if change.Replaced]
+    failed = [change for change in changes if not change.Replaced]
     return sorted(done[-KEPT:] + failed[-KEPT:], key=attrgetter("Number"))
 
 
 def _is_retried(failed: ProjectChange, later: ProjectChange) -> bool:
     """Return whether a change repeated a failed one at once, on the data which that one left."""
-    tried = [one.Differences for one in later.Replaced] + [one.Differences for one in later.Failed]
-    is_same = any(one.LeftTraces and one.Differences in tried for one in failed.Failed)
+    tried = [former.Differences for former in later.Replaced]
+    tried += [failure.Differences for failure in later.Failed]
+    is_same = any(failure.LeftTraces and failure.Differences in tried for failure in failed.Failed)
     return is_same and not failed.DataReturned and later.Time - failed.Time < RETRY_S

@@ -6,7 +6,7 @@ from msgspec import Struct
 
 from sampan.engine.containers.create.ports import list_port_requests
 from sampan.engine.containers.create.validate import parse_container_mode
-from sampan.engine.containers.record import Container
+from sampan.engine.containers.record import Container, NetworkMembership
 from sampan.engine.containers.run.health_rules import make_probe
 from sampan.errors import InvalidArgument
 from sampan.lib.go.goduration import parse_duration_ns
@@ -71,50 +71,43 @@ def choose_timeout_s(policy: ReplacePolicy, container: Container) -> float:
 
 
 def explain_stop_first(
-    old: Container, new: Container, policy: ReplacePolicy, others: Iterable[Container]
+    old: Container,
+    new: Container,
+    policy: ReplacePolicy,
+    others: Iterable[Container],
+    *,
+    has_common_data: bool,
 ) -> str:
     """Return why the two containers can't run side by side; "" if they can."""
     modes = {old.host.NetworkMode, new.host.NetworkMode}
-    drivers = {one.endpoint.driver for one in old.networks.values() if one.endpoint}
+    drivers = {joined.endpoint.driver for joined in old.networks.values() if joined.endpoint}
+    owners = {parse_container_mode(other.host.NetworkMode) for other in others}
     reasons = {
         "its settings say so": policy.stop_first,
         f"it is {old.state.status}": old.state.status != "running",
-        "it has a writable volume": not policy.share_volumes and has_common_volume(old, new),
+        "it has a writable volume": has_common_data and not policy.share_volumes,
         "it uses the host's network": HOST in modes,
         "it uses another container's network": any(map(parse_container_mode, modes)),
-        "other containers use its network": any(
-            parse_container_mode(one.host.NetworkMode) in {old.id, old.name} for one in others
-        ),
+        "other containers use its network": bool(owners & {old.id, old.name}),
         "it is on a network that is no bridge": bool(drivers - {BRIDGE, NULL_DRIVER}),
-        "it has a fixed address": _has_fixed_address(new),
+        "it has a fixed address": any(map(_is_fixed, new.networks.values())),
         "a published port moves to another address": _has_moved_port(old, new),
     }
     return next((reason for reason, holds in reasons.items() if holds), "")
 
 
-def has_common_volume(old: Container, new: Container) -> bool:
-    """Return whether both mount a volume or a host path that one of them may write."""
-    return any(
-        (one.name or one.source) == (other.name or other.source) != ""
-        and (one.rw or other.rw)
-        and not one.source.endswith(".sock")
-        for one in old.mounts
-        for other in new.mounts
-    )
-
-
-def _has_fixed_address(container: Container) -> bool:
-    return any(
-        one.asked.MacAddress or (fixed and (fixed.IPv4Address or fixed.IPv6Address))
-        for one in container.networks.values()
-        for fixed in [one.asked.IPAMConfig]
-    )
+def _is_fixed(membership: NetworkMembership) -> bool:
+    addresses = membership.asked.IPAMConfig
+    has_address = addresses and (addresses.IPv4Address or addresses.IPv6Address)
+    return bool(membership.asked.MacAddress or has_address)
 
 
 def _has_moved_port(old: Container, new: Container) -> bool:
-    before, after = (
-        {(one.proto, one.host_port, one.host_ip) for one in list_port_requests(c.config, c.host)}
-        for c in (old, new)
-    )
     taken = {(port.proto, port.host_port) for port in old.ports}
-    return any((proto, port) in taken for proto, port, _ in after - before)
+    added = _list_bindings(new) - _list_bindings(old)
+    return any((proto, port) in taken for proto, port, _ in added)
+
+
+def _list_bindings(container: Container) -> set[tuple[str, int, str]]:
+    requests = list_port_requests(container.config, container.host)
+    return {(request.proto, request.host_port, request.host_ip) for request in requests}

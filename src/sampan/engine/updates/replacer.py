@@ -13,15 +13,15 @@ import asyncio
 import logging
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
-from contextlib import asynccontextmanager, suppress
+from contextlib import ExitStack, asynccontextmanager, suppress
 from functools import partial
 
-from msgspec import Struct, field
+from msgspec import Struct
 from msgspec.structs import replace
 
 from sampan.engine.causes import caused_by
 from sampan.engine.containers import record
-from sampan.engine.containers.create.create import Creator
+from sampan.engine.containers.create.create import Creator, PlannedContainer
 from sampan.engine.containers.record import Container, Succession
 from sampan.engine.containers.run.remove import RemovalInProgress, Remover
 from sampan.engine.containers.run.start import ContainerStarter
@@ -34,7 +34,7 @@ from sampan.engine.updates.handover import ContainerHandover
 from sampan.engine.updates.history import ProjectHistories
 from sampan.engine.updates.policy import explain_stop_first, read_policy
 from sampan.engine.updates.readiness import ReadinessWatch, check_wanted, list_listening
-from sampan.engine.updates.undo import INTERRUPTED, UpdateUndo, quote_log
+from sampan.engine.updates.undo import UpdateUndo, quote_log
 from sampan.errors import (
     Conflict,
     NotFound,
@@ -44,6 +44,7 @@ from sampan.errors import (
     Unavailable,
     Unsupported,
 )
+from sampan.lib.concurrency.points import StoppingPoint, pass_point
 from sampan.lib.go import gotime
 from sampan.lib.ids import ContainerId, short
 from sampan.lib.labels import read_labels
@@ -92,7 +93,6 @@ class Replacer(ContainerVerb, kw_only=True):
     histories: ProjectHistories
     watch: ReadinessWatch
     handover: ContainerHandover
-    _busy: set[ContainerId] = field(default_factory=set)
 
     async def replace(
         self, text: str, request: CreateRequest, options: ReplaceOptions = _USUAL
@@ -101,25 +101,23 @@ class Replacer(ContainerVerb, kw_only=True):
 
         Raises ReplaceFailed or UpdateCalledOff after an undo, and a creation's errors before.
         """
-        await self.live.freezes.wait(self.registry.get(text))
+        await self.claims.admit(self.registry.get(text))
         old = await self.stopper.wait_settled(text)
-        halves = (one.succession for one in self.registry.list_counterparts(old.id))
-        is_tried = any(part and part.role != record.RETIRED for part in halves)
-        if old.id in self._busy or old.succession or is_tried:
+        if old.succession or old.id in self.claims.users.list_updated():
             raise AlreadyReplacing(f"container {old.name} is already being replaced")
         if not old.kind.is_updated:
             raise Unsupported(f"{old.name} can't be replaced: it is a task, or made for one run")
-        self._busy.add(old.id)
+        updating = ExitStack()
+        updating.enter_context(self.claims.users.updating(old))
         outcome: list[Container | Exception] = []
 
         async def run() -> None:
             try:
-                outcome.append(await self._replace(old, request, options))
+                with updating:
+                    outcome.append(await self._replace(old, request, options))
             except Exception as error:  # noqa: BLE001 - the caller may be gone
                 log.warning(fields("container.not_replaced", id=old.id, why=error))
                 outcome.append(error)
-            finally:
-                self._busy.discard(old.id)
 
         await asyncio.shield(self.background.spawn(run(), what=f"replace {old.id}"))
         if isinstance(outcome[0], Exception):
@@ -132,6 +130,7 @@ class Replacer(ContainerVerb, kw_only=True):
         new, why = await self._create(old, request, options)
 
         async def begin() -> None:
+            await pass_point(StoppingPoint.CREATED)
             await options.listener("created", new, why)
             if old.state.running:
                 await self._start(old, new, options)
@@ -148,10 +147,9 @@ class Replacer(ContainerVerb, kw_only=True):
                 await begin()
             if new.part.role != record.UNSTARTED:
                 await self._await_ready(self.registry.get(new.id))
-            else:
-                await self.stopper.wait_settled(
-                    old_id
-                )  # a start may have come before the successor
+            else:  # a start may have come before the successor
+                await self.stopper.wait_settled(old_id)
+            await pass_point(StoppingPoint.COMMITTING)
             heir = await self.handover.commit(old_id, new.id, read_policy(new.own_labels).drain_s)
         except Exception as error:
             if any(map(self.stopper.restarts.is_held, (old_id, new.id))):
@@ -161,17 +159,18 @@ class Replacer(ContainerVerb, kw_only=True):
             if not isinstance(error, SampanError | OSError):
                 log.exception("update broke off id=%s", old_id)
             reason = SystemFailed(error).message if isinstance(error, OSError) else str(error)
-            raise await self.undoer.undo(new, reason) from error
+            raise await self.undoer.undo(new, reason or repr(error)) from error
         log.info(fields("container.replaced", id=old_id, by=heir.id, role=new.part.role))
         await options.listener("switched", heir, "")
+        await pass_point(StoppingPoint.SWITCHED)
         if retired := self.registry.find(old_id):
             await self._retire(retired, options)
         return heir
 
-    async def _create(
-        self, old: Container, request: CreateRequest, options: ReplaceOptions
-    ) -> tuple[Container, str]:
-        """Create the hidden successor; also return why it can't start beside the old container."""
+    async def plan(
+        self, old: Container, request: CreateRequest, options: ReplaceOptions = _USUAL
+    ) -> tuple[PlannedContainer, str]:
+        """Plan a successor; also return why it can't start beside the old container, or ""."""
         policy = read_policy(read_labels(request.Labels))
         definition = ContainerDefinition(
             Name=f"{short(old.id)}_{old.name}",
@@ -182,12 +181,28 @@ class Replacer(ContainerVerb, kw_only=True):
         )
         planned = await plan_again(self.creator, definition, options.platform)
         new = planned.container
-        why = explain_stop_first(old, new, policy, self.registry.list_all())
+        has_common_data = await self.claims.users.have_common_data(old, new)
+        others = self.registry.list_all()
+        why = explain_stop_first(old, new, policy, others, has_common_data=has_common_data)
         if self.handover.networking.service.needs_link_rules and self._list_linking(old):
             why = why or "the firewall's rules for its links name its address"
-        role = record.BESIDE if not why else record.AFTER if old.state.running else record.UNSTARTED
-        snapshot = f"{self.histories.name_snapshot(old)}-{short(new.id)}"
-        succession = Succession(role, old.id, old.name, snapshot=snapshot)
+        return planned, why
+
+    async def _create(
+        self, old: Container, request: CreateRequest, options: ReplaceOptions
+    ) -> tuple[Container, str]:
+        """Create the hidden successor; also return why it can't start beside the old container."""
+        planned, why = await self.plan(old, request, options)
+        new = planned.container
+        stop_first_role = record.AFTER if old.state.running else record.UNSTARTED
+        succession = Succession(
+            stop_first_role if why else record.BESIDE,
+            old.id,
+            old.name,
+            snapshot=f"{self.histories.name_snapshot(old)}-{short(new.id)}",
+            other_writers={},
+        )
+        await pass_point(StoppingPoint.PLANNED)
         new = replace(new, succession=succession, lineage="" if old.project else old.history_key)
         self.events.hidden.add(new.id)
         try:
@@ -197,15 +212,30 @@ class Replacer(ContainerVerb, kw_only=True):
             raise
         return self.registry.get(new.id), why
 
+    async def _await_earlier_versions(self, old: Container, new: Container) -> None:
+        """Wait for the drain of the old container's predecessor, if it has the new one's data."""
+        if read_policy(new.own_labels).share_volumes:
+            return
+        for half in self.registry.list_counterparts(old.id):
+            if half.part.role == record.RETIRED and await self.claims.users.have_common_data(
+                half, new
+            ):
+                await self.live.starts.until(partial(self._has_ended, half))
+
+    def _has_ended(self, container: Container) -> bool:
+        return container.id not in self.live.tasks
+
     async def _start(self, old: Container, new: Container, options: ReplaceOptions) -> None:
         """Start the successor; if need be, stop the old container and save its data first."""
         listened = tuple(await self.workers.run(list_listening, old.state.pid))
+        await self._await_earlier_versions(old, new)
 
         @asynccontextmanager
         async def stopped() -> AsyncIterator[None]:
             if not old.state.paused:
                 await self.watch.await_unpaused(new)
             await self._stop(old, options)
+            await pass_point(StoppingPoint.STOPPED)
             yield
 
         if not new.part.is_beside:
@@ -216,6 +246,7 @@ class Replacer(ContainerVerb, kw_only=True):
         await self.starter.start(new.id)
         await options.listener("started", new, "")
         await self.registry.update(new.id, partial(_mark_started, listened=listened))
+        await pass_point(StoppingPoint.ON_TRIAL)
 
     async def _await_ready(self, new: Container) -> None:
         try:
@@ -280,11 +311,14 @@ class Replacer(ContainerVerb, kw_only=True):
         await self._stop(self.registry.find(old.id) or old, options)
         with suppress(NotFound, RemovalInProgress):
             await self.remover.remove(old.id, force=True)
-        await self.watch.data.expire()
+        await self.undoer.changed_data.expire_snapshots()
 
     def _list_linking(self, target: Container) -> list[Container]:
-        linking = self.registry.linking()
-        return [one for one in linking if any(to.container_id == target.id for to in one.links)]
+        return [
+            parent
+            for parent in self.registry.linking()
+            if any(link.container_id == target.id for link in parent.links)
+        ]
 
     async def recover(self) -> None:
         """Complete or undo an earlier daemon's replacements.
@@ -293,17 +327,16 @@ class Replacer(ContainerVerb, kw_only=True):
         """
         await self.histories.load()
         undoing = []
-        for one in self.registry.list_halves():
-            part = one.part
-            if part.role == record.RETIRED:
-                self.background.spawn(_settle(self._retire(one)), what=f"retire {one.id}")
+        for half in self.registry.list_halves():
+            if half.part.role == record.RETIRED:
+                self.background.spawn(_settle(self._retire(half)), what=f"retire {half.id}")
                 continue
-            self.events.hidden.add(one.id)
-            if part.role == record.AFTER and part.listened is not None and one.state.pid:
-                self.background.spawn(_settle(self._conclude(one, None, _USUAL)), what=one.name)
+            self.events.hidden.add(half.id)
+            if half.part.role == record.AFTER and half.part.listened is not None and half.state.pid:
+                self.background.spawn(_settle(self._conclude(half, None, _USUAL)), what=half.name)
             else:
-                undo = self.undoer.undo(one, INTERRUPTED)
-                undoing.append(self.background.spawn(_settle(undo), what=f"undo {one.id}"))
+                undo = self.undoer.undo(half, reason=None)
+                undoing.append(self.background.spawn(_settle(undo), what=f"undo {half.id}"))
         if undoing:
             await asyncio.wait(undoing, timeout=UNDO_S)
 

@@ -6,41 +6,64 @@
 Until the commit the old container can't be started. The next daemon repeats any step.
 """
 
+from collections.abc import Sequence
 from contextlib import suppress
 from functools import partial
 
+from msgspec import Struct
 from msgspec.structs import replace
 
 from sampan.engine.containers.io.logs import LogReading, LogSelection
+from sampan.engine.containers.kinds import SERVICE_LABEL
 from sampan.engine.containers.record import AFTER, UNDONE, Container
 from sampan.engine.containers.registry import NoSuchContainer
 from sampan.engine.containers.run.remove import RemovalInProgress, Remover
 from sampan.engine.containers.run.stop import Stopper
 from sampan.engine.containers.verb import ContainerVerb
-from sampan.engine.updates.data import UpdateData
+from sampan.engine.updates.changed_data import ChangedData
 from sampan.engine.updates.history import ProjectHistories
+from sampan.engine.updates.outcomes import describe_outcomes, list_unsettled
+from sampan.engine.updates.policy import read_policy
 from sampan.engine.updates.readiness import ReadinessWatch, UpdateCalledOff, check_wanted
+from sampan.engine.updates.set_back import SetBack
 from sampan.errors import Conflict, NotFound, NotModified, SampanError
+from sampan.lib.concurrency.points import StoppingPoint, pass_point
+from sampan.wire.replacement import DataOutcome, DataResult, FailedUpdate
 
 LOG_LINES = 20
-INTERRUPTED = "the engine ended during the update"
+_INTERRUPTED = "the engine ended during the update"
+
+
+class DataReport(Struct, frozen=True):
+    """What became of the data, and that as a sentence. An earlier version left only the latter."""
+
+    outcomes: Sequence[DataOutcome] = ()
+    text: str = ""
+
+    @property
+    def has_traces(self) -> bool:
+        """Whether the data may differ from those before the update."""
+        if not self.outcomes:
+            return bool(self.text)
+        return any(outcome.Result is not DataResult.SET_BACK for outcome in self.outcomes)
+
+    def quote(self) -> str:
+        return f"\nData: {self.text}" if self.text else ""
 
 
 class ReplaceFailed(Conflict):
-    """`report` is about the data, and `down` says why the old version doesn't serve again."""
+    """`down` says why the old version doesn't serve again."""
 
     def __init__(
-        self, name: str, reason: str, log_lines: list[str], report: str = "", down: str = ""
+        self, name: str, reason: str, log_lines: list[str], data: DataReport, down: str
     ) -> None:
         result = f"failed, and THE SERVICE IS DOWN, as {down}" if down else "was undone"
-        data = f"\nData: {report}" if report else ""
-        super().__init__(f"the update of {name} {result}: {reason}{quote_log(log_lines)}{data}")
-        self.reason, self.log_lines, self.report, self.is_down = (
-            reason,
-            log_lines,
-            report,
-            bool(down),
-        )
+        details = f"{quote_log(log_lines)}{data.quote()}"
+        super().__init__(f"the update of {name} {result}: {reason}{details}")
+        self.reason = reason
+        self.log_lines = log_lines
+        self.data = data
+        self.is_down = bool(down)
 
 
 def quote_log(lines: list[str]) -> str:
@@ -52,43 +75,52 @@ class UpdateUndo(ContainerVerb, kw_only=True):
     remover: Remover
     logs: LogReading
     watch: ReadinessWatch
-    data: UpdateData
+    set_back: SetBack
+    changed_data: ChangedData
     histories: ProjectHistories
 
     async def read_last_lines(self, container: Container) -> list[str]:
         lines: list[str] = []
         with suppress(SampanError, OSError):  # its log driver keeps nothing
             async for batch in self.logs.records(container, LogSelection(tail=LOG_LINES)):
-                lines += [one.log.rstrip()[:500] for one in batch]
+                lines += [entry.log.rstrip()[:500] for entry in batch]
         return lines
 
-    async def undo(self, new: Container, reason: str) -> ReplaceFailed | UpdateCalledOff:
-        """Remove a successor, bring the old container back, and return the update's result."""
-        part, lines, report, down = new.part, await self.read_last_lines(new), "", ""
+    async def undo(self, new: Container, reason: str | None) -> ReplaceFailed | UpdateCalledOff:
+        """Remove a successor, bring the old container back, and return the update's result.
+
+        `reason` says how the new version failed; None if an earlier daemon ended during the update.
+        """
+        lines = await self.read_last_lines(new)
         called_off = self._find_call_off(new)
+        is_release_bad = reason is not None and not called_off
         with suppress(NotModified, NotFound):
             await self.stopper.stop(new.id)
-        if part.other in self.registry:
-            new = self.registry.find(new.id) or new  # a user may have removed it
-            report = await self._set_back(new)
-            if part.role in {AFTER, UNDONE}:
+        await pass_point(StoppingPoint.UNDOING)
+        data = DataReport()
+        down = ""
+        if old := self.registry.find(new.part.other):
+            data = await self._settle_data(old, new, is_interrupted=reason is None)
+            await pass_point(StoppingPoint.SET_BACK)
+            if new.part.role in {AFTER, UNDONE}:
                 down = await self._bring_back(self.registry.find(new.id) or new)
-        if old := self.registry.find(part.other):
-            is_release_bad = not called_off and reason != INTERRUPTED
+        reason = reason or _INTERRUPTED
+        if old := self.registry.find(new.part.other):
             if down or is_release_bad:
                 facts = {"image": new.image_name, "image_id": new.image_id, "new": new.id}
-                facts |= {"reason": reason, "data": report, "down": down and "true"}
+                facts |= {"reason": reason, "data": data.text, "down": down and "true"}
                 self.note(old, "update_failed", **facts)
-            await self.histories.note_failure(old, new, called_off or reason, report)
-        is_used = part.other in self.registry  # else inherited volumes would go too
+            failure = _describe_failure(old, new, called_off or reason, data)
+            await self.histories.note_failure(old, new, failure)
+        is_used = new.part.other in self.registry  # else inherited volumes would go too
         with suppress(NotFound, RemovalInProgress):
             await self.remover.remove(new.id, force=True, volumes=is_used)
         self.events.hidden.discard(new.id)
-        await self.data.expire()
+        await self.changed_data.expire_snapshots()
+        name = new.known_name
         if called_off:
-            data = f"\nData: {report}" if report else ""
-            return UpdateCalledOff(f"the update of {part.name} was undone: {called_off}{data}")
-        return ReplaceFailed(part.name, reason, lines, report, down)
+            return UpdateCalledOff(f"the update of {name} was undone: {called_off}{data.quote()}")
+        return ReplaceFailed(name, reason, lines, data, down)
 
     def _find_call_off(self, new: Container) -> str:
         try:
@@ -97,16 +129,24 @@ class UpdateUndo(ContainerVerb, kw_only=True):
             return error.message
         return ""
 
-    async def _set_back(self, new: Container) -> str:
-        """Set a stopped successor's data back once, and return the report on them."""
-        report = new.part.report
+    async def _settle_data(
+        self, old: Container, new: Container, *, is_interrupted: bool
+    ) -> DataReport:
+        """Set a stopped successor's data back once, as far as that is safe, and report on them."""
+        present = self.registry.find(new.id)  # a user may have removed it
+        new = present or new
+        outcomes: Sequence[DataOutcome] | None = new.part.outcomes
         if new.part.role != UNDONE:
-            report = await self.data.set_back(new)
+            # A daemon may have ended between a launch and its record.
+            may_have_run = new.state.started_ns or is_interrupted or present is None
+            outcomes = await self.set_back.run(new) if may_have_run else []
+        if outcomes is None:
+            return DataReport(text=new.part.report)
         if new.part.role == AFTER:
             with suppress(NoSuchContainer):
-                await self.registry.update_anyway(new.id, partial(_mark_undone, report=report))
-        await self.data.drop_snapshots(new, report)
-        return report
+                await self.registry.update_anyway(new.id, partial(_mark_undone, outcomes=outcomes))
+        await self.set_back.drop_snapshots(new, outcomes)
+        return DataReport(outcomes, describe_outcomes(outcomes, old))
 
     async def _bring_back(self, new: Container) -> str:
         """Start the old container unless a user stopped it; return why it isn't ready, or ""."""
@@ -125,5 +165,21 @@ class UpdateUndo(ContainerVerb, kw_only=True):
         return ""
 
 
-def _mark_undone(new: Container, *, report: str) -> Container:
-    return replace(new, succession=replace(new.part, role=UNDONE, report=report))
+def _describe_failure(
+    old: Container, new: Container, reason: str, data: DataReport
+) -> FailedUpdate:
+    """Return a failure's entry for the history."""
+    # An owner who lets the versions share data, or wants no snapshots, has decided already.
+    is_guarded = not new.part.is_beside and read_policy(new.own_labels).snapshot != "false"
+    return FailedUpdate(
+        Service=old.given_labels.get(SERVICE_LABEL, old.name),
+        Id=old.id,
+        Reason=reason,
+        LeftTraces=data.has_traces,
+        Data=list(data.outcomes),
+        IsProblem=is_guarded and bool(list_unsettled(data.outcomes)),
+    )
+
+
+def _mark_undone(new: Container, *, outcomes: Sequence[DataOutcome]) -> Container:
+    return replace(new, succession=replace(new.part, role=UNDONE, outcomes=tuple(outcomes)))

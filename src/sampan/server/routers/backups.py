@@ -29,9 +29,15 @@ def make_backup_routes(
             return call.empty()
         return await streams.send_bytes(call, pauses.hold(wanted or PauseRequest(), ids), JSON)
 
+    async def be_alone(call: EngineCall) -> web.StreamResponse:
+        """Answer when nobody uses the paths, and let nobody start to until the client leaves."""
+        return await streams.send_bytes(call, pauses.keep_alone(await call.body(list[str])), JSON)
+
     return [
         *(EngineRoute("POST", f"/backups/{kind}", partial(run_job, kind)) for kind in _ASKED),
         EngineRoute("POST", "/backups/pause", pause),
+        EngineRoute("POST", "/backups/alone", be_alone),
+        answer("GET /backups/users", lambda call: pauses.list_users(call.texts("path"))),
         answer("GET /backups/pause/{name}", lambda call: pauses.explain_broken(call.subject)),
         answer("POST /backups/updated", lambda c: pauses.wait_for_update(c.text("container")), 204),
         answer("GET /backups/data", lambda _: coverage.locate_data()),

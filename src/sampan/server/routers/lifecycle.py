@@ -128,12 +128,14 @@ class LifecycleRouter(Collaborator, kw_only=True):
         return call.reply(ContainerUpdated(Warnings=list(warnings) or None))
 
     async def remove(self, call: EngineCall) -> web.Response:
-        if not call.flag("link"):
-            await self.verbs.prepare_removal(call.params["id"], force=call.flag("force"))
+        text = call.params["id"]
+        is_forced = call.flag("force")
+        if not call.flag("link") and await self.verbs.prepare_removal(text, force=is_forced):
+            return call.empty()
         with call.using_trash():
             await self.remover.remove(
-                call.params["id"],
-                force=call.flag("force"),
+                text,
+                force=is_forced,
                 volumes=call.flag("v"),
                 link=call.flag("link"),
             )

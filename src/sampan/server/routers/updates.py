@@ -19,6 +19,7 @@ from msgspec import field
 
 from sampan.engine.containers.record import Container
 from sampan.engine.updates.data_rollback import DataRollback
+from sampan.engine.updates.forecast import forecast_update
 from sampan.engine.updates.replacer import ReplaceOptions, Replacer
 from sampan.errors import Conflict
 from sampan.lib.structs import Collaborator
@@ -28,7 +29,13 @@ from sampan.server.errors import describe_failure
 from sampan.server.old_creation import adapt_request
 from sampan.server.routes import EngineRoute, answer, with_body
 from sampan.wire import codec
-from sampan.wire.replacement import ChangeRequest, DataRollbackRequest, ReplaceRequest
+from sampan.wire.containers import CreateRequest
+from sampan.wire.replacement import (
+    ChangeRequest,
+    DataRollbackRequest,
+    ReplaceRequest,
+    UpdateForecast,
+)
 
 PAUSE_S = 300.0
 
@@ -49,6 +56,9 @@ class UpdateRouter(Collaborator, kw_only=True):
                 with_body(DataRollbackRequest, self.return_data),
             ),
             answer("GET /sampan/containers/{id}/unsaved", self.list_unsaved),
+            answer(
+                "POST /sampan/containers/{id}/forecast", with_body(CreateRequest, self.forecast)
+            ),
             answer(
                 "POST /sampan/containers/{id}/ready",
                 lambda call: self.replacer.check_first(call.subject),
@@ -76,8 +86,13 @@ class UpdateRouter(Collaborator, kw_only=True):
     async def list_unsaved(self, call: EngineCall) -> dict[str, str]:
         """Answer why a stop-first update would take no snapshot, by volume or bind mount."""
         container = self.replacer.registry.get(call.subject)
-        places = await self.rollback.data.plan(container, call.text("snapshot") or "auto")
+        setting = call.text("snapshot") or "auto"
+        places = await self.rollback.data.plan(container, setting, own=[container.id])
         return {place.name: why for place, why in places.items() if why}
+
+    async def forecast(self, call: EngineCall, asked: CreateRequest) -> UpdateForecast:
+        old = self.replacer.registry.get(call.subject)
+        return await forecast_update(self.replacer, old, adapt_request(asked, call.answers))
 
     async def replace(self, call: EngineCall) -> web.StreamResponse:
         asked = await call.body(ReplaceRequest)

@@ -10,7 +10,7 @@ from integration.engine.scenes import SLEEPER, refuse, write_project
 from integration.harness import BUSYBOX, Engine
 from integration.killing import check_whole, wait_until
 from integration.small_disk import MIB, engine_on_small_disk
-from sampan.volumes.places import BINDS
+from sampan.volumes.place_snapshots import BINDS
 
 
 def list_trash(engine):

@@ -173,6 +173,8 @@ def print_dry_run(context: ComposeContext, project: Project, choices: UpOptions)
         foreseen = make_convergence(context, project, display, choices, Flags(())).foresee()
     for action in (*foreseen.images, *foreseen.plan.actions):
         context.say(str(action))
+    for line in foreseen.plan.forecast:
+        context.say(line)
     missing = [job.name for job in project.jobs.values() if job.schedule]
     if missing:
         from sampan.cli.commands.compose.jobs import ProjectJobs

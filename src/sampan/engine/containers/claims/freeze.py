@@ -1,9 +1,8 @@
-"""Keep containers from writing while their files are copied: one counted pause for all who copy.
+"""Freeze containers while their files are copied: one counted pause behind all claims that do so.
 
 Unlike a user's `pause` it shows in no list and no event, since proxies drop a paused container and
-don't notice its return. A hold begins once its containers' updates, starts and stops have ended.
-While it lasts, their starts, execs, updates and `pause` wait, and their health isn't probed. A stop
-waits for `STOP_WAITS_S`, a kill not at all; then the container is thawed and the hold is `broken`.
+don't notice its return. While it lasts, the containers' health isn't probed. One that has to stop
+is thawed, and the hold is then `broken`.
 
 If the daemon dies, the monitors thaw their containers. The record's `frozen` lets the next daemon
 do it for monitors of the first release, which don't.
@@ -13,29 +12,23 @@ import asyncio
 from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import asynccontextmanager, suppress
 from functools import partial
-from typing import Any
 
 from msgspec import Struct, field
 
 from sampan.engine.containers import record
 from sampan.engine.containers.record import Container
 from sampan.engine.containers.registry import ContainerRegistry
-from sampan.engine.containers.run.starts import Starts
 from sampan.errors import Conflict, NotFound, Unavailable
 from sampan.lib.concurrency.workers import finish
 from sampan.lib.ids import ContainerId
 from sampan.linux.privileges import Privileged, read_privileges
 from sampan.runtime.task import ContainerTask
 
-STOP_WAITS_S = 30.0
-UPDATE_ENDS_S = 900.0
-
 
 class Hold(Struct, eq=False):
     """One pause. `pids` has its running containers; `broken` says why its copy is worthless."""
 
     select: Callable[[Container], bool]
-    registry: ContainerRegistry
     pids: dict[ContainerId, int] = field(default_factory=dict)
     broken: str = ""
 
@@ -43,32 +36,21 @@ class Hold(Struct, eq=False):
 class Freezes:
     """The holds of one daemon. On the event loop."""
 
-    def __init__(self, starts: Starts, tasks: Mapping[ContainerId, ContainerTask]) -> None:
-        self._starts, self._tasks = starts, tasks
+    def __init__(
+        self, registry: ContainerRegistry, tasks: Mapping[ContainerId, ContainerTask]
+    ) -> None:
+        self._registry = registry
+        self._tasks = tasks
         self._holds: list[Hold] = []
         self._frozen: set[ContainerId] = set()
-        self._stops: dict[asyncio.Future[Any], ContainerId] = {}
         self._turn = asyncio.Lock()  # before a container's own lock
-        self.count = 0  # of the holds that have ended
+        # Counts the holds that have ended. A probe that fails across one says nothing of health.
+        self.count = 0
 
     @asynccontextmanager
-    async def hold(
-        self,
-        registry: ContainerRegistry,
-        select: Callable[[Container], bool],
-        patience_s: float = UPDATE_ENDS_S,
-    ) -> AsyncIterator[Hold]:
-        """Keep the selected containers, also hidden and future ones, from running in the block.
-
-        Raises Conflict if an update of one takes longer than `patience_s`, and Unsupported. An
-        update must not hold its own containers.
-        """
-        list_busy = partial(self._list_busy, registry, select)
-        if not await self._starts.until(lambda: not list_busy(), patience_s):
-            raise Conflict(
-                f"{list_busy()[0]} can't be paused: it is being updated, started or stopped"
-            )
-        hold = Hold(select, registry)
+    async def hold(self, select: Callable[[Container], bool]) -> AsyncIterator[Hold]:
+        """Freeze the selected containers that run, for the block. Raises Unsupported."""
+        hold = Hold(select)
         self._holds.append(hold)
         try:
             await finish(asyncio.ensure_future(self._freeze(hold)))
@@ -76,46 +58,34 @@ class Freezes:
         finally:
             await finish(asyncio.ensure_future(self._release(hold)))
 
-    @asynccontextmanager
-    async def hold_intact(
-        self, registry: ContainerRegistry, select: Callable[[Container], bool]
-    ) -> AsyncIterator[None]:
-        """Hold the containers, and raise Conflict after the block if the hold was broken."""
-        async with self.hold(registry, select) as hold:
-            yield
-        if hold.broken:
-            raise Conflict(hold.broken)
+    def is_held(self, container: Container) -> bool:
+        """Return whether a hold has frozen the container, or is about to."""
+        return any(hold.select(container) for hold in self._holds)
 
-    def _list_busy(
-        self, registry: ContainerRegistry, select: Callable[[Container], bool]
-    ) -> list[str]:
-        containers = registry.list_all()
-        busy = {
-            *self._stops.values(),
-            *(one.succession.other for one in containers if one.succession),
-        }
-        return [
-            one.succession.name if one.succession else one.name
-            for one in containers
-            if (one.succession or one.id in busy or one.id in self._starts) and select(one)
-        ]
+    async def let_go(self, container: Container) -> None:
+        """Thaw a container that has to end, and mark its holds as broken."""
+        async with self._turn:
+            for hold in self._holds:
+                if container.id in hold.pids:
+                    hold.broken = f"{container.name} was stopped during the pause"
+            await self._thaw(container.id)
 
     async def _freeze(self, hold: Hold) -> None:
         async with self._turn:
-            for identifier in [one.id for one in hold.registry.list_all() if hold.select(one)]:
-                async with hold.registry.lock_in_time(identifier):
-                    one = hold.registry.find(identifier)
-                    if one is None or not one.state.pid or identifier not in self._tasks:
+            for chosen in list(filter(hold.select, self._registry.list_all())):
+                async with self._registry.lock_in_time(chosen.id):
+                    container = self._registry.find(chosen.id)
+                    if container is None or not container.state.pid or chosen.id not in self._tasks:
                         continue
-                    hold.pids[identifier] = one.state.pid
-                    if identifier not in self._frozen and not one.state.paused:
-                        await self._pause(hold, one)
+                    hold.pids[container.id] = container.state.pid
+                    if container.id not in self._frozen and not container.state.paused:
+                        await self._pause(hold, container)
 
-    async def _pause(self, hold: Hold, one: Container) -> None:
+    async def _pause(self, hold: Hold, container: Container) -> None:
         read_privileges().require(Privileged.PAUSE)
-        task = self._tasks[one.id]
-        self._frozen.add(one.id)
-        await hold.registry.update_anyway(one.id, partial(record.set_frozen, value=True))
+        task = self._tasks[container.id]
+        self._frozen.add(container.id)
+        await self._registry.update_anyway(container.id, partial(record.set_frozen, value=True))
         try:
             await task.pause(held=True)
         except (Conflict, Unavailable):
@@ -123,45 +93,26 @@ class Freezes:
                 async with asyncio.timeout(1):
                     await task.wait()  # it has just ended, and writes no more
             except TimeoutError:
-                hold.broken = f"{one.name} couldn't be paused"
+                hold.broken = f"{container.name} couldn't be paused"
 
     async def _release(self, hold: Hold) -> None:
         async with self._turn:
             try:
-                others = {key for one in self._holds if one is not hold for key in one.pids}
-                await asyncio.gather(*(self._thaw(hold, key) for key in hold.pids.keys() - others))
+                free = set(hold.pids)
+                for other in self._holds:
+                    if other is not hold:
+                        free -= other.pids.keys()
+                await asyncio.gather(*map(self._thaw, free))
             finally:
                 self._holds.remove(hold)
                 self.count += 1
-                self._starts.wake_waiters()
 
-    async def _thaw(self, hold: Hold, identifier: ContainerId) -> None:
+    async def _thaw(self, identifier: ContainerId) -> None:
         if identifier in self._frozen:
             self._frozen.remove(identifier)
             with suppress(Conflict, Unavailable, KeyError):  # it has ended
                 await self._tasks[identifier].resume()
             with suppress(NotFound):
-                await hold.registry.update_anyway(
+                await self._registry.update_anyway(
                     identifier, partial(record.set_frozen, value=False)
                 )
-
-    def is_held(self, container: Container) -> bool:
-        return any(one.select(container) for one in self._holds)
-
-    async def wait(self, container: Container, limit_s: float | None = None) -> None:
-        """Wait until no hold has the container; return at once, without a switch, if none has."""
-        if self.is_held(container):
-            await self._starts.until(lambda: not self.is_held(container), limit_s)
-
-    async def admit_stop(
-        self, container: Container, ended: asyncio.Future[Any], *, is_kill: bool
-    ) -> None:
-        """Let a container run, so that it can end; no hold begins until `ended` is done."""
-        self._stops[ended] = container.id
-        ended.add_done_callback(self._stops.pop)
-        await self.wait(container, 0 if is_kill else STOP_WAITS_S)
-        if self.is_held(container):
-            async with self._turn:
-                for hold in [one for one in self._holds if container.id in one.pids]:
-                    hold.broken = f"{container.name} was stopped during the pause"
-                    await self._thaw(hold, container.id)

@@ -110,7 +110,8 @@ class Archives(ContainerVerb, kw_only=True):
         ids = self.remapping.ids(container)
         async with self.views.open(container, writing=True) as root:
             await self.workers.run(_check_directory, root, path, text)
-            _check_writable(container, await self.workers.run(_resolve_inside, root, path))
+            inside = await self.workers.run(_resolve_inside, root, path)
+            _check_writable(container, inside)
             owner = None
             if as_user and container.config.User:
                 user = await self.workers.run(resolve_user, root, container.config.User)
@@ -118,6 +119,8 @@ class Archives(ContainerVerb, kw_only=True):
             copy = bytearray()
             is_composed = f"{COMPOSE}service" in container.given_labels
             is_injection = is_composed and path == "/" and not container.state.pid
+            if not is_injection:
+                await self.claims.note_copy_into(container, str(inside))
             await stream_to_thread(
                 _copy_small(stream, copy) if is_injection else stream,
                 lambda source: plain_extract(

@@ -104,8 +104,7 @@ class Changes(ContainerVerb, kw_only=True):
         async with AsyncExitStack() as stack:
             if request.pause and container.state.pid:
                 with suppress(Unsupported):  # this engine has no control groups
-                    hold = self.live.freezes.hold(self.registry, lambda one: one.id == container.id)
-                    await stack.enter_async_context(hold)
+                    await stack.enter_async_context(self.claims.hold_still((), [container.id]))
             try:
                 image_id = await self.images.commit(container, request)
             except SampanError:

@@ -112,7 +112,7 @@ class Execs(ContainerVerb, kw_only=True):
 
     async def _get_running(self, text: str) -> Container:
         """Return the container. Raises Conflict unless it runs and isn't paused."""
-        await self.live.freezes.wait(self.registry.get(text))
+        await self.claims.admit(self.registry.get(text))
         container = await self.live.starts.wait_settled(self.registry, text)
         if container.state.restarting:
             raise Conflict(

@@ -69,6 +69,7 @@ class Eraser(ContainerVerb, kw_only=True):
         self.publish(container, "destroy")
         self.live.tell_removal(container.id, WaitOutcome(container.state.exit_code))
         self.hub.dismiss(container.id)
+        self.claims.users.forget(container)
 
     def _list_kept_volumes(self, container: Container, *, volumes: bool) -> list[str]:
         """Return the anonymous volumes that outlive it: all, or with `volumes` the shared ones."""

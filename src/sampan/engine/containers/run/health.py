@@ -96,7 +96,7 @@ class HealthChecks(ContainerVerb, kw_only=True):
             container = self.registry.find(container_id)
             if container is None or container.state.started_ns != started_ns:
                 return
-            freezes = self.live.freezes
+            freezes = self.claims.freezes
             if container.state.status == "running" and not freezes.is_held(container):
                 age_ns, count = time.monotonic_ns() - began_ns, freezes.count
                 result = await self._probe(container, probe)

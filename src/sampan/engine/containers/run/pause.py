@@ -61,8 +61,8 @@ class Pauser(ContainerVerb):
     async def _lock_unheld(self, identifier: ContainerId) -> AsyncIterator[Container]:
         """Lock a container once no copy of its files holds it, and yield its record."""
         while True:
-            await self.live.freezes.wait(self.registry.get(identifier))
+            await self.claims.admit(self.registry.get(identifier))
             async with self.registry.lock_in_time(identifier):
-                if not self.live.freezes.is_held(container := self.registry.get(identifier)):
+                if not self.claims.is_barred(container := self.registry.get(identifier)):
                     yield container
                     return

@@ -19,6 +19,7 @@ from sampan.engine.containers.run.run_resources import together
 from sampan.engine.containers.run.stop import Stopper
 from sampan.engine.containers.verb import ContainerVerb
 from sampan.errors import Conflict, InvalidArgument, NotFound
+from sampan.lib.concurrency.points import StoppingPoint, pass_point
 from sampan.lib.go import gotime
 from sampan.lib.ids import ContainerId
 from sampan.wire.filters import Filters, InvalidFilter
@@ -73,6 +74,7 @@ class Remover(ContainerVerb, kw_only=True):
                 if present is None:  # AutoRemove was quicker
                     return
                 if not present.state.running:
+                    await pass_point(StoppingPoint.REMOVING)
                     await self.eraser.erase(present, volumes=volumes)
             if not present.state.running:
                 await self._remove_hidden(present.id, volumes=volumes)

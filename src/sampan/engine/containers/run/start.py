@@ -34,6 +34,7 @@ from sampan.errors import (
     SampanError,
     SystemFailed,
 )
+from sampan.lib.concurrency.points import StoppingPoint, pass_point
 from sampan.lib.go import gotime
 from sampan.lib.ids import ContainerId
 from sampan.lib.log import fields
@@ -68,19 +69,19 @@ class ContainerStarter(ContainerVerb, kw_only=True):
 
         Raises NotModified if it runs, Conflict (paused, being removed) and CommandFailed.
         """
-        identifier = self.registry.get(text).id
-        if not self.registry.get(identifier).state.pid:
-            await self.live.freezes.wait(self.registry.get(identifier))
-        with self.live.starts.underway(identifier):  # from now on, and `_start` to its own end
-            self.restarts.call_off(identifier)
-            await self.background.finish(self._start(identifier), what="start")
+        container = self.registry.get(text)
+        if self.claims.is_barred(container):
+            _check_startable(container)  # one that runs has nothing to wait for
+        async with self.claims.starting(container):  # from now on, and `_start` to its own end
+            self.restarts.call_off(container.id)
+            await self.background.finish(self._start(container.id), what="start")
 
     async def _start(self, identifier: ContainerId) -> None:
         with self.live.starts.underway(identifier):
             async with self.registry.lock(identifier):
                 container = self.registry.get(identifier)
                 _check_startable(container)
-                if self.registry.find_stand_in(identifier):  # both would write to its volumes
+                if self.claims.is_superseded(container):
                     raise NotModified(f"container {identifier} is being updated")
                 await self._await_owners(container)
                 await self._launch(record.mark_start_requested(container), by_user=True)
@@ -110,19 +111,19 @@ class ContainerStarter(ContainerVerb, kw_only=True):
 
         Do nothing if a user stopped or started it meanwhile: then it isn't restarting any more.
         """
-        if container := self.registry.find(identifier):
-            await self.live.freezes.wait(container)
-        with self.live.starts.underway(identifier):
-            async with self.registry.lock(identifier):
-                container = self.registry.find(identifier)
-                if container is None or not container.state.restarting or container.state.pid:
-                    return None
-                if container.succession or self.registry.find_stand_in(identifier):
-                    return None  # its update decides what runs next
-                try:
-                    await self._launch(container, by_user=False)
-                except SampanError as error:
-                    return await self._plan_retry(container, error)
+        waiting = self.registry.find(identifier)
+        if waiting is None or not waiting.state.restarting:
+            return None
+        async with self.claims.starting(waiting), self.registry.lock(identifier):
+            container = self.registry.find(identifier)
+            if container is None or not container.state.restarting or container.state.pid:
+                return None
+            if container.succession or self.claims.is_superseded(container):
+                return None  # its update decides what runs next
+            try:
+                await self._launch(container, by_user=False)
+            except SampanError as error:
+                return await self._plan_retry(container, error)
         return None
 
     async def _plan_retry(self, before: Container, error: SampanError) -> RestartDecision:
@@ -158,6 +159,7 @@ class ContainerStarter(ContainerVerb, kw_only=True):
 
     async def _launch(self, container: Container, *, by_user: bool) -> None:
         """Acquire a run's resources, start the container and follow it; undo on failure."""
+        await pass_point(StoppingPoint.STARTING)
         try:
             async with AsyncExitStack() as undo:
                 acquired = await self.resources.acquire(container, undo)

@@ -71,6 +71,8 @@ class Stopper(ContainerVerb, kw_only=True):
             return
         if container.state.restarting:
             await self._call_off(container.id)
+        if is_ending(container, number):
+            await self.live.announce_stop(container.id)
         await self._send(container, number)  # also when its next run had begun already
 
     async def restart(
@@ -159,9 +161,10 @@ class Stopper(ContainerVerb, kw_only=True):
             return
         ended = self.live.wait_for_exit(identifier)
         try:
-            await self.live.freezes.admit_stop(
+            await self.claims.admit_stop(
                 container, ended, is_kill=timeout_s is None and number == signal.SIGKILL
             )
+            await self.live.announce_stop(identifier)
             await self._send(container, number)
             if container.state.paused:
                 await self._thaw(container)

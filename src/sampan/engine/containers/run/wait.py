@@ -43,6 +43,8 @@ class Waiter(ContainerVerb):
         if condition not in {"", *CONDITIONS}:
             raise InvalidCondition(condition)
         container = self.registry.get(text)
+        if not container.auto_remove:
+            self.note(container, "wait")  # a run that a client awaits and removes is no problem
         if condition == REMOVED:
             return Ticket(self.live.wait_for_removal(container.id))
         if condition == NEXT_EXIT or container.state.running:

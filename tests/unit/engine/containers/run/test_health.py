@@ -1,6 +1,7 @@
 import asyncio
 from unittest.mock import Mock
 
+from sampan.engine.containers.claims.claims import make_claims
 from sampan.engine.containers.live import Background, LiveContainers
 from sampan.engine.containers.record import Health, RunState
 from sampan.engine.containers.run.health import HealthChecks
@@ -34,6 +35,7 @@ async def test_probes_go_on_when_the_machine_is_short_of_something(registry, mon
     monkeypatch.setattr(Documents, "put", Mock(side_effect=OSError(28, "No space left on device")))
     probes, events = Probes(), EventLog()
     unused = {"live": LiveContainers(), "paths": None, "workers": None, "get_reactions": None}
+    unused["claims"] = make_claims(registry, unused["live"], None, None)
     checks = HealthChecks(
         registry=registry, execs=probes, events=events, background=background, **unused
     )

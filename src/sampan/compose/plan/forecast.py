@@ -1,0 +1,61 @@
+"""Ask the engine which updates of a plan have a pause, and what their failure does to the data."""
+
+from sampan.compose.api import EngineApi, Json
+from sampan.compose.apply.translate import CreateInputs, make_create_body, name_image
+from sampan.compose.model.model import Project
+from sampan.compose.plan.actions import ActionKind, PlanAction, ProjectPlan
+from sampan.compose.plan.observe import ObservedProject
+from sampan.lib.records import replace
+
+
+def add_forecast(
+    api: EngineApi, project: Project, observed: ObservedProject, plan: ProjectPlan
+) -> ProjectPlan:
+    """Return the plan with a line for each pause and each place, and with warnings about these."""
+    lines: list[str] = []
+    warnings: list[str] = []
+    unsaved: dict[str, dict[str, str]] = {}  # by place and service, why there is no snapshot
+    updates = {action.key: action for action in plan.actions if action.kind is ActionKind.REPLACE}
+    for service, action in updates.items():
+        forecast = _ask(api, project, observed, action)
+        if not (forecast and forecast["Pause"]):
+            continue
+        lines.append(f"pause    service   {service}: {forecast['Pause']}")
+        for place in forecast["Places"]:
+            name = place["Place"]
+            if place["Obstacle"]:
+                unsaved.setdefault(name, {})[service] = place["Obstacle"]
+            elif place["IsAutomatic"]:
+                lines.append(f"set back data      {name}: if {service} fails")
+            else:
+                lines.append(
+                    f"keep     data      {name}: if {service} fails, until you set it back"
+                )
+                if place["IsNews"]:
+                    warnings.append(_advise_on_bind(name, service))
+    for name, reasons in unsaved.items():
+        services = " or ".join(reasons)
+        reason = next(iter(reasons.values()))
+        warnings.append(f"{name} can't be set back if {services} fails: {reason}")
+    return replace(plan, forecast=tuple(lines), warnings=(*plan.warnings, *warnings))
+
+
+def _ask(
+    api: EngineApi, project: Project, observed: ObservedProject, action: PlanAction
+) -> Json | None:
+    assert action.container is not None  # an update replaces one
+    service = project.services[action.key]
+    image = observed.images.get(name_image(project, service))
+    inputs = CreateInputs(
+        number=action.number,
+        name=action.name,
+        image_volumes=image.volumes if image else frozenset(),
+    )
+    return api.forecast_update(action.container.id, make_create_body(project, service, inputs))
+
+
+def _advise_on_bind(path: str, service: str) -> str:
+    return (
+        f"{path} gets a snapshot, but isn't set back by itself if {service} fails. If nothing else "
+        "writes there, add `snapshot: true` to the service's x-sampan.update"
+    )

@@ -1,0 +1,296 @@
+"""Claims on data: whoever copies or replaces users' data asks here first.
+
+    claim     who                                   the containers that may write there
+    read      an update's snapshot                  run on
+    copy      `volume snapshot`, `clone`, `export`  run on; a second copy is refused
+    still     a backup, `--pause`, `commit`         are frozen (freeze.py)
+    alone     a set-back, a rollback, a restore     must be stopped; every other claim is excluded
+    watch     the trial of a stop-first update      run, and are noted
+
+Starts, execs, updates and restart policies ask `admit`, which waits while a claim holds their
+container still or has its data alone. Claims end with the daemon, but a watch is a part of the
+successor's record: it lasts as long as the update. On the event loop.
+"""
+
+import asyncio
+from collections.abc import AsyncIterator, Callable, Collection, Iterator, Sequence
+from contextlib import asynccontextmanager, contextmanager, suppress
+from enum import Enum, auto
+from functools import partial
+from pathlib import PurePosixPath
+from typing import Any
+
+from msgspec import Struct, field
+from msgspec.structs import replace
+
+from sampan.engine.containers.claims.freeze import Freezes, Hold
+from sampan.engine.containers.claims.users import DataUsers, Uses, is_touched
+from sampan.engine.containers.live import LiveContainers
+from sampan.engine.containers.record import AFTER, Container
+from sampan.engine.containers.registry import ContainerRegistry
+from sampan.engine.containers.run.starts import Starts
+from sampan.errors import Conflict, NotFound
+from sampan.lib.concurrency.points import StoppingPoint, pass_point
+from sampan.lib.concurrency.workers import Workers
+from sampan.lib.ids import ContainerId
+from sampan.lib.structs import Collaborator
+from sampan.volumes.places import DataPlace
+from sampan.volumes.store import VolumeStore
+
+STOP_WAITS_S = 30.0
+UPDATE_ENDS_S = 900.0
+
+
+class ClaimMode(Enum):
+    READ = auto()
+    COPY = auto()
+    STILL = auto()
+    ALONE = auto()
+
+
+class DataClaim(Struct, eq=False):
+    """`purpose` can follow "is being": "copied", "restored"."""
+
+    mode: ClaimMode
+    purpose: str
+    places: Sequence[DataPlace]
+    containers: Collection[str] = ()  # the ids of those that it stops, whatever they mount
+    by_readers: bool = False
+
+    def excludes(self, other: "DataClaim") -> bool:
+        modes = {self.mode, other.mode}
+        if ClaimMode.ALONE not in modes and modes != {ClaimMode.COPY}:
+            return False
+        return any(place.overlaps(theirs) for place in self.places for theirs in other.places)
+
+
+class DataClaimed(Conflict):
+    def __init__(self, place: DataPlace, purpose: str) -> None:
+        super().__init__(f"{_title(place)} is being {purpose}: try again when that has ended")
+        self.reason = f"it is being {purpose}"
+
+
+class DataInUse(Conflict):
+    def __init__(self, place: DataPlace, users: Sequence[Container]) -> None:
+        self.names = ", ".join(dict.fromkeys(user.known_name for user in users))
+        super().__init__(
+            f"{_title(place)} is in use by running containers: {self.names}",
+            hint=f"stop {self.names} first",
+        )
+
+
+def _title(place: DataPlace) -> str:
+    return place.name if place.name.startswith("/") else f"volume {place.name}"
+
+
+class DataClaims(Collaborator, kw_only=True):
+    registry: ContainerRegistry
+    starts: Starts
+    users: DataUsers
+    freezes: Freezes
+    _claims: list[DataClaim] = field(default_factory=list)
+    _stops: dict[asyncio.Future[Any], ContainerId] = field(default_factory=dict)
+
+    # --- claims -----------------------------------------------------------------------------------
+
+    @asynccontextmanager
+    async def read(self, places: Sequence[DataPlace]) -> AsyncIterator[None]:
+        """Keep the places from being replaced during the block. Raises DataClaimed."""
+        claim = DataClaim(ClaimMode.READ, "copied", places)
+        await self._await_turn(claim, UPDATE_ENDS_S)
+        with self._granted(claim):
+            yield
+
+    @asynccontextmanager
+    async def copy(self, place: DataPlace) -> AsyncIterator[None]:
+        """Be the only one who copies a place or changes its snapshots. Raises DataClaimed."""
+        claim = DataClaim(ClaimMode.COPY, "copied", [place])
+        await self._await_turn(claim, 0)
+        with self._granted(claim):
+            yield
+
+    @asynccontextmanager
+    async def hold_still(
+        self,
+        places: Sequence[DataPlace],
+        containers: Collection[str] = (),
+        patience_s: float = UPDATE_ENDS_S,
+    ) -> AsyncIterator[Hold]:
+        """Freeze the places' writers, and the `containers`, for the block; none starts meanwhile.
+
+        This begins once their updates, starts and stops have ended, so an update must not hold its
+        own containers. Raises Conflict if that takes longer than `patience_s`, and Unsupported.
+        """
+        claim = DataClaim(ClaimMode.STILL, "copied", places, containers)
+        await self._await_turn(claim, patience_s)
+        with self._granted(claim):
+            async with self.freezes.hold(partial(self._is_covered, claim)) as hold:
+                await pass_point(StoppingPoint.HELD_STILL)
+                yield hold
+
+    @asynccontextmanager
+    async def hold_intact(self, places: Sequence[DataPlace]) -> AsyncIterator[None]:
+        """Hold the writers still, and raise Conflict after the block if one of them has run."""
+        async with self.hold_still(places) as hold:
+            yield
+        if hold.broken:
+            raise Conflict(hold.broken)
+
+    @asynccontextmanager
+    async def be_alone(
+        self,
+        places: Sequence[DataPlace],
+        purpose: str,
+        *,
+        own: Collection[str] = (),
+        swaps: bool = True,
+        patience_s: float = 0,
+    ) -> AsyncIterator[None]:
+        """Have the places for oneself: nobody uses them, and nobody can start to, in the block.
+
+        `own` are the ids of containers that the caller stops itself; they can't start either. A
+        caller that `swaps` folders needs their readers stopped too. Raises DataInUse, and
+        DataClaimed if another claim lasts longer than `patience_s`.
+        """
+        claim = DataClaim(ClaimMode.ALONE, purpose, places, own, by_readers=swaps)
+        await self._await_turn(claim, patience_s)
+        with self._granted(claim):
+            await self.check_unused(places, own=own, swaps=swaps)
+            yield
+
+    async def check_unused(
+        self, places: Sequence[DataPlace], *, own: Collection[str] = (), swaps: bool = True
+    ) -> None:
+        """Raise DataInUse if `be_alone` would do so now."""
+        for place in places:
+            if users := await self.users.list_users([place], by_readers=swaps, but=own):
+                raise DataInUse(place, users)
+
+    async def _await_turn(self, claim: DataClaim, patience_s: float) -> None:
+        """Wait until a claim can be granted; no other task runs between that and the return."""
+        deadline = asyncio.get_running_loop().time() + patience_s
+        while True:
+            await self.users.catch_up()
+            obstacle = self._find_obstacle(claim)
+            if obstacle is None:
+                return
+            left_s = deadline - asyncio.get_running_loop().time()
+            if left_s <= 0:
+                raise obstacle
+            await self.starts.until(lambda: self._find_obstacle(claim) is None, left_s)
+
+    def _find_obstacle(self, claim: DataClaim) -> Conflict | None:
+        for other in filter(claim.excludes, self._claims):
+            common = (place for place in claim.places if any(map(place.overlaps, other.places)))
+            return DataClaimed(next(common), other.purpose)
+        if claim.mode is ClaimMode.STILL:
+            busy = self.users.list_updated(with_drain=True).union(self._stops.values())
+            for container in self.registry.list_all():
+                is_busy = container.id in busy or container.id in self.starts
+                if is_busy and self._is_covered(claim, container):
+                    why = "it is being updated, started or stopped"
+                    return Conflict(f"{container.known_name} can't be paused: {why}")
+        return None
+
+    @contextmanager
+    def _granted(self, claim: DataClaim) -> Iterator[None]:
+        self._claims.append(claim)
+        try:
+            yield
+        finally:
+            self._claims.remove(claim)
+            self.starts.wake_waiters()
+
+    def _is_covered(self, claim: DataClaim, container: Container) -> bool:
+        uses = self.users.recall(container)
+        return container.id in claim.containers or is_touched(
+            claim.places, uses, by_readers=claim.by_readers
+        )
+
+    # --- the containers' side ---------------------------------------------------------------------
+
+    def is_barred(self, container: Container) -> bool:
+        """Return whether a claim keeps an admitted or running container from running now."""
+        return any(
+            claim.mode in {ClaimMode.STILL, ClaimMode.ALONE} and self._is_covered(claim, container)
+            for claim in self._claims
+        )
+
+    async def admit(self, container: Container) -> None:
+        """Wait until a container may run; no other task runs between that and the return."""
+        if container.mounts and not container.state.pid:  # claims look the running ones up
+            await self.users.look_up(container)
+        if self.is_barred(container):
+            await self.starts.until(lambda: not self.is_barred(container))
+
+    @asynccontextmanager
+    async def starting(self, container: Container) -> AsyncIterator[None]:
+        """Admit a container, and count it as a user of its data for the block of its start."""
+        await self.admit(container)
+        with self.starts.underway(container.id):
+            await self._tell_watches(container, self.users.recall(container))
+            yield
+
+    def is_superseded(self, container: Container) -> bool:
+        """Return whether the container's successor has its data, so that it must stay stopped."""
+        return self.registry.find_stand_in(container.id) is not None
+
+    async def note_copy_into(self, container: Container, path: str) -> None:
+        """Tell the watches that a client copies files to a path in a container."""
+        if self._list_watches():
+            target = PurePosixPath("/", path)
+            reached = [
+                use
+                for use in await self.users.list_uses(container)
+                if target.is_relative_to(use.destination)
+                or PurePosixPath(use.destination).is_relative_to(target)
+            ]
+            await self._tell_watches(None, reached, f"a copy into {container.known_name}")
+
+    async def _tell_watches(self, writer: Container | None, uses: Uses, name: str = "") -> None:
+        """Commit to each update on trial that somebody else is about to write to its places."""
+        for successor in self._list_watches() if uses else ():
+            if writer and writer.id in {successor.id, successor.part.other}:
+                continue
+            places = await self.users.list_written([successor])
+            writers = {
+                place.name: writer.known_name if writer else name
+                for place in places
+                if is_touched([place], uses)
+            }
+            if writers:
+                with suppress(NotFound):  # the update has ended
+                    await self.registry.update_anyway(successor.id, partial(_add_writers, writers))
+
+    def _list_watches(self) -> list[Container]:
+        return [half for half in self.registry.list_halves() if half.part.role == AFTER]
+
+    async def admit_stop(
+        self, container: Container, ended: asyncio.Future[Any], *, is_kill: bool
+    ) -> None:
+        """Let a container run, so that it can end; no hold begins until `ended` is done.
+
+        A stop waits a while for a hold's end, and a kill not at all; then the hold is broken.
+        """
+        self._stops[ended] = container.id
+        ended.add_done_callback(self._stops.pop)
+        is_held: Callable[[], bool] = partial(self.freezes.is_held, container)
+        if is_held() and not is_kill:
+            await self.starts.until(lambda: not is_held(), STOP_WAITS_S)
+        if is_held():
+            await self.freezes.let_go(container)
+
+
+def make_claims(
+    registry: ContainerRegistry, live: LiveContainers, workers: Workers, store: VolumeStore
+) -> DataClaims:
+    users = DataUsers(registry=registry, starts=live.starts, workers=workers, store=store)
+    freezes = Freezes(registry, live.tasks)
+    return DataClaims(registry=registry, starts=live.starts, users=users, freezes=freezes)
+
+
+def _add_writers(writers: dict[str, str], successor: Container) -> Container:
+    part = successor.succession
+    if part is None or part.other_writers is None:
+        return successor
+    return replace(successor, succession=replace(part, other_writers=writers | part.other_writers))

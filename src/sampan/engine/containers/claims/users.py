@@ -1,0 +1,175 @@
+"""The one answer to "who uses these data?".
+
+A container uses a place if one of its mounts leads there, to a folder above it or to one inside it,
+by whichever volume, path or link. Its mounts are looked up at each start, so the answer is about
+what it has really mounted. Containers of every kind count: tasks, runs of jobs, `--rm`, and the
+hidden halves of updates. On the event loop.
+"""
+
+from collections.abc import Collection, Iterable, Iterator, Sequence
+from contextlib import contextmanager
+from pathlib import Path
+
+from msgspec import Struct, field
+
+from sampan.engine.containers.record import RETIRED, Container
+from sampan.engine.containers.registry import ContainerRegistry
+from sampan.engine.containers.run.starts import Starts
+from sampan.lib.concurrency.workers import Workers
+from sampan.lib.ids import ContainerId
+from sampan.lib.structs import Collaborator
+from sampan.volumes.places import DataPlace, find_place
+from sampan.volumes.store import VolumeStore
+
+ANSWER_S = 2.0  # for a disk, before its path is taken as it is written
+
+
+class PlaceUse(Struct, frozen=True):
+    """One mount of a container: its place, and where the container sees it."""
+
+    place: DataPlace
+    destination: str
+    is_writable: bool
+
+
+Uses = Sequence[PlaceUse]
+
+
+def is_touched(places: Iterable[DataPlace], uses: Uses, *, by_readers: bool = False) -> bool:
+    """Return whether the mounts may write to one of the places.
+
+    `by_readers` also counts the mounts that would go on showing the old files if a place's folder
+    were swapped: those of the place itself, and of what lies inside it.
+    """
+    return any(
+        place.overlaps(use.place) if use.is_writable else by_readers and place.holds(use.place.path)
+        for place in places
+        for use in uses
+    )
+
+
+class DataUsers(Collaborator, kw_only=True):
+    registry: ContainerRegistry
+    starts: Starts
+    workers: Workers
+    store: VolumeStore
+    _uses: dict[ContainerId, Uses] = field(default_factory=dict)
+    _updated: set[ContainerId] = field(default_factory=set)  # also before their successors exist
+
+    # --- a container's places ---------------------------------------------------------------------
+
+    async def locate(self, *, volume: str = "", path: str = "") -> DataPlace | None:
+        """Return the place of a volume, or else of a path; None for a socket."""
+        name = volume or path
+        try:
+            return await self.workers.run_within(
+                ANSWER_S, find_place, self.store, volume, path, key=f"place {name}"
+            )
+        except OSError:  # TimeoutError too
+            written = self.store.mountpoint(volume) if volume else Path(path)
+            return DataPlace(name, written, is_remote=True)
+
+    async def look_up(self, container: Container) -> Uses:
+        """Return where a container's mounts lead now, and remember that."""
+        uses = []
+        for point in container.mounts:
+            if point.type in {"bind", "volume"}:
+                place = await self.locate(volume=point.name, path=point.source)
+                if place is not None:
+                    uses.append(PlaceUse(place, point.destination, point.rw))
+        if container.id in self.registry:
+            self._uses[container.id] = uses
+        return uses
+
+    async def list_uses(self, container: Container) -> Uses:
+        """Return the mounts of a container's run, or else those that its start would make."""
+        has_run = container.state.pid or container.id in self.starts
+        known = self._uses.get(container.id)
+        # A start creates missing folders after the look, and a silent disk may answer again.
+        if has_run and known and all(use.place.has_files and not use.place.is_remote for use in known):
+            return known
+        return await self.look_up(container)
+
+    def recall(self, container: Container) -> Uses:
+        """Return a container's mounts as they were last looked up."""
+        return self._uses.get(container.id, ())
+
+    def forget(self, container: Container) -> None:
+        self._uses.pop(container.id, None)
+
+    async def list_written(self, containers: Iterable[Container]) -> list[DataPlace]:
+        """Return the places with files that the containers may write, each once."""
+        places: dict[Path, DataPlace] = {}
+        for container in containers:
+            for use in await self.list_uses(container):
+                if use.is_writable and use.place.has_files:
+                    places.setdefault(use.place.path, use.place)
+        return list(places.values())
+
+    async def have_common_data(self, first: Container, second: Container) -> bool:
+        """Return whether two containers mount overlapping places, and one of them may write."""
+        ours = await self.list_uses(first)
+        theirs = await self.list_uses(second)
+        is_ours_touched = is_touched([use.place for use in ours], theirs)
+        return is_ours_touched or is_touched([use.place for use in theirs], ours)
+
+    # --- a place's containers ---------------------------------------------------------------------
+
+    async def list_users(
+        self, places: Collection[DataPlace], *, by_readers: bool = False, but: Collection[str] = ()
+    ) -> list[Container]:
+        """Return the containers that may write to the places now, `but` for those of these ids."""
+        await self.catch_up()
+        return [
+            container
+            for container in self._list_active()
+            if container.id not in but
+            and is_touched(places, self.recall(container), by_readers=by_readers)
+        ]
+
+    async def list_possible_writers(self, places: Collection[DataPlace]) -> list[Container]:
+        """Return the containers that may write to the places whenever they run."""
+        return [
+            container
+            for container in self.registry.list_all()
+            if is_touched(places, await self.list_uses(container))
+        ]
+
+    async def catch_up(self) -> None:
+        """Look up the active containers that aren't known yet. None is left when this returns."""
+        while unknown := [
+            container
+            for container in self._list_active()
+            if container.mounts and container.id not in self._uses
+        ]:
+            for container in unknown:
+                await self.look_up(container)
+
+    def _list_active(self) -> list[Container]:
+        """Return the containers that run, are being started, or stand still only for an update."""
+        waiting = self.list_updated()
+        return [
+            container
+            for container in self.registry.list_all()
+            if container.state.running or container.id in self.starts or container.id in waiting
+        ]
+
+    # --- updates ----------------------------------------------------------------------------------
+
+    @contextmanager
+    def updating(self, container: Container) -> Iterator[None]:
+        """Count a container as being updated during the block."""
+        self._updated.add(container.id)
+        try:
+            yield
+        finally:
+            self._updated.discard(container.id)
+            self.starts.wake_waiters()
+
+    def list_updated(self, *, with_drain: bool = False) -> set[ContainerId]:
+        """Return both halves of all undecided updates; `with_drain`, also of the committed ones."""
+        updated = set(self._updated)
+        for half in self.registry.list_halves():
+            if with_drain or half.part.role != RETIRED:
+                updated |= {half.id, half.part.other}
+        return updated

@@ -1,0 +1,128 @@
+"""Set back what a failed update wrote, where it is *known* that nobody else's writes go with it.
+
+    a volume       goes back if no other container has had it writable since the update began
+    a bind mount   goes back only with `snapshot: true`, the owner's word that the host doesn't
+                   write there: the kernel can't tell who has
+
+Neither goes back while another process has a file open in it, and each goes back wholly or not at
+all. Data that stay changed are named, with the command that sets them back (outcomes.py).
+"""
+
+import re
+from collections.abc import Sequence
+from contextlib import suppress
+from functools import partial
+
+from sampan.engine.containers.claims.claims import DataClaimed, DataInUse
+from sampan.engine.containers.record import Container
+from sampan.engine.containers.verb import ContainerVerb
+from sampan.engine.updates.data import UpdateData
+from sampan.engine.updates.policy import read_policy
+from sampan.errors import NotFound, SystemFailed
+from sampan.lib.concurrency.points import StoppingPoint, pass_point
+from sampan.volumes.place_snapshots import LeftHalfway
+from sampan.volumes.places import DataPlace
+from sampan.volumes.snapshots import BEFORE_UPDATE, REPLACED, VolumeSnapshot
+from sampan.wire.replacement import DataOutcome, DataResult
+
+CLAIM_WAITS_S = 30.0  # for a backup or a copy of the place, while the service is down
+LOOK_S = 2.0  # for the newest time in a place that has no snapshot
+
+
+class SetBack(ContainerVerb, kw_only=True):
+    data: UpdateData
+
+    async def run(self, new: Container) -> list[DataOutcome]:
+        """Deal with the data of a successor that has run and is stopped. Can be repeated.
+
+        Returns an outcome for each place, but for those that are known to be unchanged.
+        """
+        places = await self.claims.users.list_written([new])
+        settled = [await self._settle(new, place) for place in places]
+        outcomes = [outcome for outcome in settled if outcome]
+        if new.state.started_ns:
+            own = {place.path for place in places}
+            outcomes += [
+                DataOutcome(Place=place.name, Result=DataResult.OF_DEPENDENCY)
+                for place in await self.claims.users.list_written(self.data.list_needed([new]))
+                if place.path not in own
+            ]
+        return outcomes
+
+    async def drop_snapshots(self, new: Container, outcomes: Sequence[DataOutcome]) -> None:
+        """Delete those snapshots of an undone update that equal the data."""
+        left = {outcome.Place for outcome in outcomes if outcome.Result is not DataResult.SET_BACK}
+        for place in await self.claims.users.list_written([new]):
+            if new.part.snapshot and place.name not in left:
+                stored = self.data.get_snapshots(place).stored
+                scratch = self.data.store.name_scratch()
+                with suppress(NotFound):
+                    await self.workers.run(stored.remove, new.part.snapshot, scratch)
+
+    async def _settle(self, new: Container, place: DataPlace) -> DataOutcome | None:
+        snapshots = self.data.get_snapshots(place)
+        name = new.part.snapshot  # "" in the records of the first releases
+        snapshot = await self.workers.run(snapshots.stored.find, name) if name else None
+        if snapshot is None:
+            return await self._judge_unsaved(new, place)
+        kept_name = name.replace(BEFORE_UPDATE, REPLACED)
+        try:
+            if await self.workers.run(snapshots.equals, snapshot):
+                kept = await self.workers.run(snapshots.stored.find, kept_name)  # before a crash
+                return _note_set_back(place, kept) if kept else None
+            own = (new.id, new.part.other)
+            async with self.claims.be_alone(
+                [place], "set back", own=own, swaps=False, patience_s=CLAIM_WAITS_S
+            ):
+                why = await self._find_doubt(new, place)
+                if not why:
+                    await pass_point(StoppingPoint.SETTING_BACK)
+                    kept = await self.workers.run(snapshots.set_back, snapshot, kept_name)
+                    return _note_set_back(place, kept)
+        except DataInUse as error:
+            why = f"{error.names} may write it too"
+        except DataClaimed as error:
+            why = error.reason
+        except LeftHalfway as error:
+            why = f"THE WAY BACK BROKE OFF HALFWAY: {SystemFailed(error).message}"
+        except OSError as error:
+            why = f"the way back failed: {SystemFailed(error).message}"
+        return DataOutcome(Place=place.name, Result=DataResult.CHANGED, Why=why, Snapshot=name)
+
+    async def _find_doubt(self, new: Container, place: DataPlace) -> str:
+        """Return why somebody else's writes may be in the place; "" if there can't be any."""
+        present = self.registry.find(new.id)  # its record is the watch
+        writers = present.part.other_writers if present else None
+        if writers is None:
+            return "nobody has watched who else wrote there"
+        if place.name in writers:
+            return f"{writers[place.name]} may have written there too"
+        if not place.is_volume and read_policy(new.own_labels).snapshot != "true":
+            return "a bind mount goes back by itself only with snapshot: true"
+        find = partial(self.data.get_snapshots(place).find_holder, writers_only=place.is_volume)
+        holder = await self.workers.run(find)
+        return f"{holder} has a file open there" if holder else ""
+
+    async def _judge_unsaved(self, new: Container, place: DataPlace) -> DataOutcome | None:
+        """Return the outcome for a place that this update has no snapshot of."""
+        if not new.state.started_ns:
+            return None
+        since_ns = min(new.created_ns, new.state.started_ns)
+        if await self.data.is_written_since(place, since_ns, limit_s=LOOK_S) is False:
+            return None
+        own = (new.id, new.part.other)
+        writers = await self.claims.users.list_users([place], but=own)
+        why = f"{writers[0].known_name} may write it too" if writers else "it has no snapshot"
+        # With `snapshot: true` the whole change has one, whose name begins this update's.
+        of_change = re.escape(new.part.snapshot.rpartition("-")[0])
+        found = await self.workers.run(self.data.get_snapshots(place).stored.find_first, of_change)
+        if found and not new.part.is_beside:
+            return DataOutcome(
+                Place=place.name, Result=DataResult.CHANGED, Why=why, Snapshot=found.name
+            )
+        return DataOutcome(Place=place.name, Result=DataResult.UNKNOWN, Why=why)
+
+
+def _note_set_back(place: DataPlace, kept: VolumeSnapshot) -> DataOutcome:
+    where = kept.name if place.is_volume else str(kept.folder)
+    return DataOutcome(Place=place.name, Result=DataResult.SET_BACK, Snapshot=where)

@@ -1,0 +1,58 @@
+"""Find a process that has one of some files open or mapped. Blocks.
+
+Files are told by device and inode, since each mount namespace has other paths for them. /proc names
+a descriptor's inode without asking its file system, so a dead file server holds nobody up.
+"""
+
+import os
+import re
+from collections.abc import Collection, Iterator
+from contextlib import suppress
+from pathlib import Path
+
+_INODE = re.compile(r"^ino:\s*(\d+)", re.MULTILINE)  # since Linux 5.14
+_FLAGS = re.compile(r"^flags:\s*(\d+)", re.MULTILINE)
+# The process has ended or closed the file, or is another account's beside a rootless engine.
+_OUT_OF_SIGHT = (FileNotFoundError, ProcessLookupError, PermissionError)
+
+
+def find_holder(files: Collection[tuple[int, int]], *, writers_only: bool) -> str:
+    """Return "NAME (pid N)" of another process that holds a (device, inode) of `files`, or ""."""
+    inodes = {inode for _, inode in files}
+    for process in Path("/proc").glob("[0-9]*"):
+        if int(process.name) == os.getpid():
+            continue
+        with suppress(*_OUT_OF_SIGHT):
+            for link, may_write in (*_list_open(process, inodes), *_list_mapped(process, inodes)):
+                if (may_write or not writers_only) and _identify(link) in files:
+                    name = (process / "comm").read_text(errors="replace").strip()
+                    return f"{name} (pid {process.name})"
+    return ""
+
+
+def _identify(link: Path) -> tuple[int, int] | None:
+    with suppress(*_OUT_OF_SIGHT):
+        facts = link.stat()
+        return facts.st_dev, facts.st_ino
+    return None
+
+
+def _list_open(process: Path, inodes: Collection[int]) -> Iterator[tuple[Path, bool]]:
+    """Yield the links of the descriptors that may have one of the inodes, and if they may write."""
+    for entry in (process / "fdinfo").iterdir():
+        with suppress(*_OUT_OF_SIGHT), entry.open(errors="replace") as file:
+            text = file.read(256)
+            inode = _INODE.search(text)
+            flags = _FLAGS.search(text)
+            if flags and (inode is None or int(inode[1]) in inodes):
+                may_write = int(flags[1], 8) & os.O_ACCMODE != os.O_RDONLY
+                yield process / "fd" / entry.name, may_write
+
+
+def _list_mapped(process: Path, inodes: Collection[int]) -> Iterator[tuple[Path, bool]]:
+    """Yield the links of the memory maps that have one of the inodes, and if they may write."""
+    for line in (process / "maps").read_bytes().splitlines():
+        span, access, _offset, _device, inode = line.decode(errors="replace").split()[:5]
+        if int(inode) in inodes:
+            name = "-".join(address.lstrip("0") for address in span.split("-"))
+            yield process / "map_files" / name, access[1] == "w" and access[3] == "s"

@@ -1,0 +1,266 @@
+"""The snapshots that updates take of volumes and of bind mounts, and the way back to them.
+
+    <volumes>/.binds/<hash of the path>/_snapshots/    those of a bind mount, laid out as a volume's
+
+The way back overwrites in place, since others may have the folder mounted. It keeps the present
+content first, returns to that if it fails, and can be repeated after a crash.
+
+A place is opened once for each step, without following any link, and reached by that descriptor:
+a container that may write a folder above it can't lead a copy elsewhere. All functions block.
+"""
+
+import errno
+import hashlib
+import os
+import shutil
+import stat
+from collections.abc import Callable, Collection, Iterator
+from contextlib import contextmanager, suppress
+from operator import attrgetter
+from pathlib import Path
+
+from msgspec import Struct
+
+from sampan.lib.go import gotime
+from sampan.lib.units import NANOS, human_size
+from sampan.linux.beneath import open_beneath
+from sampan.linux.open_files import find_holder
+from sampan.linux.sync import sync_folder
+from sampan.store.disk import walk_tree
+from sampan.store.trees.tree_copy import Progress, TreeCopy
+from sampan.volumes.folders import can_clone, remove_folder, sign_tree
+from sampan.volumes.model import LocalVolume
+from sampan.volumes.places import DataPlace
+from sampan.volumes.snapshots import DATA, VolumeSnapshot, VolumeSnapshots, name_replaced
+from sampan.volumes.store import VolumeStore
+
+COPIED_BYTES = 1_000_000_000  # at most, unless a snapshot is asked for
+COPIED_FILES = 200_000
+BINDS = ".binds"  # no volume can be called so
+
+_TICK_NS = 2 * NANOS  # the coarsest times of files
+_OF_HOST = {"/", "/etc", "/home", "/root", "/tmp", "/usr", "/var", "/var/log", "/var/tmp"}  # noqa: S108
+_COMPARED = attrgetter("st_mode", "st_uid", "st_gid", "st_mtime_ns")
+
+
+class SnapshotObstacle(Struct, frozen=True):
+    """Why a place gets no snapshot."""
+
+    reason: str
+    is_lack_of_room: bool = False
+
+
+class LeftHalfway(OSError):
+    """A set-back has failed, and so has the return to the content that it had kept."""
+
+
+class PlaceSnapshots:
+    """The snapshots of one place."""
+
+    def __init__(self, store: VolumeStore, place: DataPlace) -> None:
+        self._store = store
+        self._place = place
+        key = hashlib.sha256(bytes(place.path)).hexdigest()
+        home = place.path if place.is_volume else store.mountpoint(f"{BINDS}/{key}")
+        self.stored = VolumeSnapshots(LocalVolume(place.name, "local", home, 0))
+
+    # --- looking ----------------------------------------------------------------------------------
+
+    def find_obstacle(self, *, is_limited: bool) -> SnapshotObstacle | None:
+        """Return why no snapshot can be taken; None if one can."""
+        place = self._place
+        volumes = self._store.mountpoint("").parent.resolve()
+        if place.is_remote:
+            return SnapshotObstacle("it lies on a file server, or on a disk that doesn't answer")
+        is_engines = place.holds(volumes) or place.path.is_relative_to(volumes)
+        if not place.is_volume and (is_engines or str(place.path) in _OF_HOST):
+            return SnapshotObstacle("the host writes there too")
+        with self._open() as opened:
+            device = opened.stat().st_dev
+            is_cloned = opened.is_dir() and can_clone(opened, volumes)
+            size_bytes = 0
+            for count, facts in enumerate(_walk(opened)):
+                if facts.st_dev != device:
+                    return SnapshotObstacle("another file system is mounted in it")
+                if not is_cloned:
+                    size_bytes += facts.st_blocks * 512
+                if is_limited and (size_bytes > COPIED_BYTES or count > COPIED_FILES):
+                    limits = f"{human_size(COPIED_BYTES)} or {COPIED_FILES:,} files"
+                    return SnapshotObstacle(f"it has over {limits}")
+        if shutil.disk_usage(volumes).free <= 2 * size_bytes:  # the way back needs room too
+            return SnapshotObstacle("the disk has no room for it", is_lack_of_room=True)
+        return None
+
+    def is_written_since(self, moment_ns: int) -> bool:
+        with self._open() as opened:
+            return any(facts.st_ctime_ns > moment_ns for facts in _walk(opened))
+
+    def equals(self, snapshot: VolumeSnapshot) -> bool:
+        """Return whether the place has the snapshot's names, modes, owners and times."""
+        with self._open() as opened:
+            present = _sign(opened)
+            return present is not None and present == _sign(self._locate(snapshot.folder, opened))
+
+    def find_holder(self, *, writers_only: bool) -> str:
+        """Return the name of another process that has a file open in the place, or ""."""
+        with self._open() as opened:
+            files = {
+                (facts.st_dev, facts.st_ino)
+                for facts in _walk(opened)
+                if stat.S_ISREG(facts.st_mode)
+            }
+        return find_holder(files, writers_only=writers_only)
+
+    # --- taking one -------------------------------------------------------------------------------
+
+    def begin_copy(self, draft: Path, progress: Progress) -> None:
+        """Copy what is at rest into a draft while containers write; `finish_copy` does the rest.
+
+        A write to a mapped file changes its time only if the page was written out before. So that
+        is done first, and files that have changed since then aren't kept.
+        """
+        with self._open() as opened:
+            if not opened.is_dir():
+                return
+            begun_ns = gotime.now_ns() - _TICK_NS
+            sync_folder(opened)
+            with suppress(FileNotFoundError):  # the next pass mends what this one leaves
+                TreeCopy(opened, draft / DATA, progress).run()
+        _remove_files(draft / DATA, lambda facts: facts.st_mtime_ns > begun_ns)
+        sync_folder(draft)
+
+    def finish_copy(self, draft: Path, progress: Progress) -> None:
+        with self._open() as opened:
+            _copy(opened, self._locate(draft, opened), progress)
+
+    def keep(self, name: str, draft: Path) -> None:
+        """Make a finished copy the snapshot `name`."""
+        sync_folder(draft)
+        self.stored.add(name, draft)
+
+    # --- the way back -----------------------------------------------------------------------------
+
+    def set_back(self, snapshot: VolumeSnapshot, kept_name: str) -> VolumeSnapshot:
+        """Return to a snapshot, wholly or not at all; return the one with the replaced content.
+
+        The caller is alone in the place. Raises OSError, and LeftHalfway.
+        """
+        first = self.stored.find(kept_name)  # of an attempt that a crash has ended
+        if first and self.equals(first):
+            present = first
+        else:
+            present = self._keep_present(name_replaced() if first else kept_name)
+        try:
+            self._overwrite(snapshot)
+        except OSError as error:
+            try:
+                self._overwrite(present)
+            except OSError:
+                if not self._has_files_of(present):
+                    raise LeftHalfway(*error.args) from error
+            raise
+        return first or present
+
+    def _keep_present(self, name: str) -> VolumeSnapshot:
+        draft = self._store.make_draft()
+        try:
+            self.finish_copy(draft, _ignore)
+            self.keep(name, draft)
+        finally:
+            remove_folder(draft)
+        return self.stored.get(name)
+
+    def _overwrite(self, snapshot: VolumeSnapshot) -> None:
+        with self._open() as opened:
+            saved = self._locate(snapshot.folder, opened)
+            if opened.is_dir():
+                _remove_differing(opened, saved, snapshot.taken_ns - _TICK_NS)
+            _copy(saved, opened, _ignore)
+            sync_folder(opened if opened.is_dir() else self._place.path.parent)
+
+    def _has_files_of(self, snapshot: VolumeSnapshot) -> bool:
+        """Return whether the place equals a snapshot, but for the attributes of its folders."""
+
+        def describe(facts: os.stat_result) -> object:
+            return stat.S_ISDIR(facts.st_mode) or _COMPARED(facts)
+
+        with self._open() as opened:
+            saved = self._locate(snapshot.folder, opened)
+            return _sign(opened, describe) == _sign(saved, describe)
+
+    def _locate(self, folder: Path, opened: Path) -> Path:
+        """Return where a draft or a snapshot has its copy of the place."""
+        return folder / DATA if opened.is_dir() else folder / DATA / self._place.path.name
+
+    @contextmanager
+    def _open(self) -> Iterator[Path]:
+        """Yield a path that leads to the place whatever happens to its name. Raises OSError."""
+        descriptor = open_beneath(Path("/"), str(self._place.path), os.O_PATH)
+        try:
+            opened = Path(f"/proc/self/fd/{descriptor}")
+            if opened.readlink() != self._place.path:
+                raise OSError(errno.ELOOP, "a link has taken its place", str(self._place.path))
+            yield opened
+        finally:
+            os.close(descriptor)
+
+
+def expire_snapshots(store: VolumeStore, spared: Collection[str] = ()) -> None:
+    """Delete the updates' snapshots of all places whose time is up, but for the `spared` names."""
+    binds = store.mountpoint(BINDS).parent.glob("*")
+    homes = [LocalVolume("", "local", folder / DATA, 0) for folder in binds]
+    for volume in (*store.list(), *homes):
+        VolumeSnapshots(volume).expire(store.name_scratch(), spared)
+
+
+def _walk(opened: Path) -> Iterator[os.stat_result]:
+    """Yield the status of a file, or of all entries of a folder."""
+    if opened.is_dir():
+        yield from (facts for _, facts in walk_tree(f"{opened}/.", is_changing=True))
+    else:
+        yield opened.stat()
+
+
+def _sign(path: Path, describe: Callable[[os.stat_result], object] = _COMPARED) -> int | None:
+    """Return a hash of a file's or a tree's names and attributes; None if it can't be read."""
+    if path.is_dir():
+        return sign_tree(f"{path}/.", describe)
+    return hash(describe(path.stat())) if path.exists() else None
+
+
+def _remove_differing(root: Path, saved: Path, since_ns: int) -> None:
+    """Remove the files that were changed since a moment, where a copy wouldn't notice that."""
+    times = {path: (facts.st_size, facts.st_mtime_ns) for path, facts in walk_tree(saved)}
+    for path, facts in walk_tree(f"{root}/.", is_changing=True):
+        looks_copied = times.get(path) == (facts.st_size, facts.st_mtime_ns)
+        if looks_copied and facts.st_ctime_ns > since_ns and not stat.S_ISDIR(facts.st_mode):
+            _unlink_beneath(root, path)
+
+
+def _remove_files(root: Path, is_stale: Callable[[os.stat_result], bool]) -> None:
+    for path, facts in walk_tree(root, is_changing=True):
+        if is_stale(facts) and not stat.S_ISDIR(facts.st_mode):
+            _unlink_beneath(root, path)
+
+
+def _unlink_beneath(root: Path, path: str) -> None:
+    folder, _, name = path.rpartition("/")
+    descriptor = open_beneath(root, folder, os.O_PATH | os.O_DIRECTORY)
+    try:
+        os.unlink(name, dir_fd=descriptor)
+    finally:
+        os.close(descriptor)
+
+
+def _copy(source: Path, target: Path, progress: Progress) -> None:
+    if source.is_dir():
+        TreeCopy(source, target, progress).run()
+    else:
+        facts = source.stat()
+        shutil.copyfile(source, target)
+        os.chown(target, facts.st_uid, facts.st_gid)
+        shutil.copystat(source, target)
+
+
+def _ignore(_size_bytes: int) -> None:
+    return

@@ -1,0 +1,180 @@
+"""A failed update takes nobody else's writes away, and what it leaves changed can be set back."""
+
+import json
+import shlex
+
+import pytest
+
+from integration.harness import BUSYBOX, eventually
+from integration.updates.test_data import Writer
+
+DATA = "data of site/web"
+
+
+@pytest.fixture
+def engine(file_engine):
+    yield file_engine
+    file_engine.remove_containers()
+    file_engine.call("POST", '/volumes/prune?filters={"all":["true"]}')
+
+
+def list_problems(engine):
+    status = json.loads(engine.sampan("status", "--format", "json", check=False).stdout)
+    return {problem["Subject"]: problem for problem in status["Problems"]}
+
+
+def run_printed_command(engine, said):
+    command = said.partition("this sets it back: sampan ")[2].splitlines()[0]
+    return engine.sampan(*shlex.split(command), check=False)
+
+
+def test_a_removed_writer_keeps_its_file_also_across_a_killed_daemon(engine, tmp_path):
+    site = Writer(engine, tmp_path)
+    with site.on_trial():
+        engine.docker(
+            "run", "--rm", "--name=cron", "-v", "site_data:/d", BUSYBOX, "touch", "/d/paid"
+        )
+        engine.restart()
+    problem = eventually(lambda: list_problems(engine).get(DATA))
+    assert (site.data / "paid").exists()
+    assert "site_data has changed, and wasn't set back" in problem["Text"]
+    assert "cron may have written there too" in problem["Text"]
+    eventually(lambda: site.count_containers() == 1)
+    engine.sampan(*shlex.split(problem["Command"])[1:])
+    assert site.read_runs() == ["1", "end", "1"]
+    assert (site.data.with_name("_snapshots") / "before-rollback/_data/paid").exists()
+    assert DATA not in list_problems(engine)
+
+
+def test_a_copy_into_the_volume_counts_as_a_write_and_a_reader_does_not(engine, tmp_path):
+    site = Writer(engine, tmp_path)
+    engine.docker("create", "--name=tool", "-v", "site_data:/d", BUSYBOX)
+    with site.on_trial():
+        engine.docker("run", "--rm", "-v", "site_data:/d:ro", BUSYBOX, "true")
+        engine.docker("cp", tmp_path / "script", "tool:/tmp/")
+    assert "site_data was set back" in site.said
+    assert DATA not in list_problems(engine)
+    with site.on_trial():
+        engine.docker("cp", tmp_path / "script", "tool:/d/")
+    assert "(a copy into tool may have written there too)" in site.said
+    assert (site.data / "script").exists()
+
+
+def test_a_bind_mount_keeps_the_hosts_writes_until_the_printed_command(engine, tmp_path):
+    needs = (
+        "depends_on: [db]\n  db: {image: app, command: sleep 1d, init: true, volumes: ['data:/d']}"
+    )
+    site = Writer(engine, tmp_path, "./share", more=needs)
+    database = engine.home / "data/volumes/site_data/_data"
+    engine.sampan("volume", "snapshot", "site_data", "long-ago")
+    (database / "row").touch()
+    with site.on_trial():
+        (site.data / "scan").touch()
+    assert "add `snapshot: true` to the service's x-sampan.update" in site.said
+    assert f"{site.data} has changed, and wasn't set back" in site.said
+    assert (site.data / "scan").exists()
+    assert DATA in list_problems(engine)
+    said = site.fail()
+    assert "add `snapshot: true`" not in said
+
+    with (site.data / "download").open("w"):
+        assert "writes to a file in" in run_printed_command(engine, said).stderr
+    eventually(lambda: engine.read_state("site-web-1")["Running"])
+    assert run_printed_command(engine, said).returncode == 0
+    assert "crash" not in site.read_runs()
+    assert (database / "row").exists()
+    assert DATA not in list_problems(engine)
+
+
+def test_an_open_file_of_the_host_keeps_a_bind_mount_from_going_back(engine, tmp_path):
+    site = Writer(engine, tmp_path, "./share", update="snapshot: true")
+    with (site.data / "log").open("w", buffering=1) as log:
+        with site.on_trial():
+            log.write("first\n")
+        log.write("second\n")
+    assert "has a file open there" in site.said
+    assert (site.data / "log").read_text().split() == ["first", "second"]
+    site.release("3")
+    site.compose("up", "-d")
+    assert DATA not in list_problems(engine)
+
+
+def test_a_link_that_a_container_can_change_gets_no_snapshot(engine, tmp_path):
+    for name in ("html", "payroll"):
+        (tmp_path / name).mkdir()
+    (tmp_path / "html/uploads").symlink_to("../payroll")
+    engine.docker("create", "--name=php", "-v", f"{tmp_path}/html:/html", BUSYBOX)
+    site = Writer(engine, tmp_path, "./html/uploads", update="snapshot: true")
+    assert f"php can change the link {site.data}" in site.fail()
+    assert "crash" in site.read_runs()
+
+
+def test_the_projects_own_files_are_never_set_back(engine, tmp_path):
+    site = Writer(engine, tmp_path, ".", update="snapshot: true")
+    with site.on_trial():
+        (tmp_path / "notes.md").touch()
+    assert "it holds the project's files" in site.said
+    assert (tmp_path / "notes.md").exists()
+
+
+@pytest.mark.parametrize("new", ["./data/db", "./link", "."])
+def test_two_versions_never_write_to_overlapping_folders(engine, tmp_path, new):
+    site = Writer(engine, tmp_path, "./data")
+    (tmp_path / "link").symlink_to("data")
+    site.file.write_text(site.file.read_text().replace("./data:", f"{new}:"))
+    planned = site.compose("--dry-run", "up", "-d", check=False).stdout
+    assert "pause    service   web: it has a writable volume" in planned
+    site.release("2")
+    with site.spawn("up", "-d") as client:
+        eventually(lambda: "2" in read_if_there(tmp_path / new / "runs"))
+        assert "end" in site.read_runs()
+        assert client.wait(60) == 0
+
+
+def read_if_there(path):
+    return path.read_text().split() if path.exists() else []
+
+
+def test_a_dry_run_has_a_line_for_each_pause_and_each_place(engine, tmp_path):
+    site = Writer(engine, tmp_path, mounts="'./files:/files'")
+    text = site.file.read_text().replace("image: app", "image: unpulled\n    networks: [new]")
+    site.file.write_text(text + "networks: {new: {}}\n")
+    planned = site.compose("--dry-run", "up", "-d", check=False).stdout.splitlines()
+    assert planned[-3] == "pause    service   web: it has a writable volume"
+    assert sorted(planned[-2:]) == [
+        f"keep     data      {tmp_path}/files: if web fails, until you set it back",
+        "set back data      site_data: if web fails",
+    ]
+
+
+def test_undo_brings_back_no_half_of_an_update(engine, tmp_path):
+    site = Writer(engine, tmp_path, mounts="/anonymous", update="share-volumes: true")
+    engine.sampan("exec", "site-web-1", "touch", "/anonymous/kept")
+    with site.hold() as client:
+        eventually(lambda: "2" in site.read_runs())
+        engine.docker("rm", "-fv", "site-web-1")
+        assert client.wait(60) == 1
+    engine.sampan("undo")
+    assert site.count_containers() == 1
+    engine.docker("restart", "site-web-1")
+    engine.sampan("exec", "site-web-1", "ls", "/anonymous/kept")
+
+
+def test_a_prune_spares_the_service_that_stands_still_for_its_update(engine, tmp_path):
+    site = Writer(engine, tmp_path)
+    with site.on_trial():
+        engine.docker("container", "prune", "-f")
+        assert engine.inspect("site-web-1")
+    assert site.read_runs() == ["1", "end", "1"]
+
+
+@pytest.mark.parametrize("mount", ["above", "inside", "by a link"])
+def test_no_rollback_replaces_a_volume_under_a_writer(engine, tmp_path, mount):
+    engine.docker("run", "--rm", "-v", "pgv:/d", BUSYBOX, "mkdir", "/d/base")
+    engine.sampan("volume", "snapshot", "pgv")
+    data = engine.home / "data/volumes/pgv/_data"
+    (tmp_path / "link").symlink_to(data)
+    source = {"above": data.parent, "inside": data / "base", "by a link": tmp_path / "link"}[mount]
+    engine.start_idle("database", "-v", f"{source}:/d")
+    refused = engine.sampan("volume", "rollback", "pgv", check=False)
+    assert "volume pgv is in use by running containers: database" in refused.stderr
