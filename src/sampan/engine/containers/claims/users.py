@@ -86,7 +86,11 @@ class DataUsers(Collaborator, kw_only=True):
         has_run = container.state.pid or container.id in self.starts
         known = self._uses.get(container.id)
         # A start creates missing folders after the look, and a silent disk may answer again.
-        if has_run and known and all(use.place.has_files and not use.place.is_remote for use in known):
+        if (
+            has_run
+            and known
+            and all(use.place.has_files and not use.place.is_remote for use in known)
+        ):
             return known
         return await self.look_up(container)
 
