@@ -131,7 +131,7 @@ async def make_core(
 
 def count_objects(registry: ContainerRegistry, images: ImageStore) -> Tally:
     """Count containers and images for /info. An image for several platforms counts once."""
-    states = [container.state for container in registry.list()]
+    states = [container.state for container in registry.list_all()]
     paused = sum(state.paused for state in states)
     running = sum(state.running for state in states)
     return Tally(
