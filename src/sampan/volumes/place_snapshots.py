@@ -24,12 +24,12 @@ from msgspec import Struct
 from sampan.lib.go import gotime
 from sampan.lib.units import NANOS, human_size
 from sampan.linux.beneath import open_beneath
-from sampan.linux.open_files import find_holder
 from sampan.linux.sync import sync_folder
 from sampan.store.disk import walk_tree
 from sampan.store.trees.tree_copy import Progress, TreeCopy
 from sampan.volumes.folders import can_clone, remove_folder, sign_tree
 from sampan.volumes.model import LocalVolume
+from sampan.volumes.open_files import find_holder
 from sampan.volumes.places import DataPlace
 from sampan.volumes.snapshots import DATA, VolumeSnapshot, VolumeSnapshots, name_replaced
 from sampan.volumes.store import VolumeStore
@@ -44,7 +44,7 @@ _COMPARED = attrgetter("st_mode", "st_uid", "st_gid", "st_mtime_ns")
 
 
 class SnapshotObstacle(Struct, frozen=True):
-    """Why a place gets no snapshot."""
+    """The reason why a place gets no snapshot."""
 
     reason: str
     is_lack_of_room: bool = False

@@ -52,7 +52,7 @@ class ReplacedContainer(Wire, frozen=True, kw_only=True):
 
 
 class DataResult(StrEnum):
-    """What a failed update has left of a place's data."""
+    """The state in which a failed update has left a place's data."""
 
     SET_BACK = "set-back"
     CHANGED = "changed"  # they differ from their snapshot
@@ -85,7 +85,7 @@ class FailedUpdate(Wire, frozen=True, kw_only=True):
 
 
 class PlaceForecast(Wire, frozen=True, kw_only=True):
-    """What a failed update would do with a place: set it back by itself, or only on request.
+    """A place, and whether a failed update would set it back by itself or only on request.
 
     `Obstacle` says why it would have no snapshot. With `IsNews`, no `up` has told the owner yet.
     """

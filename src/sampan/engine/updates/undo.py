@@ -35,14 +35,14 @@ _INTERRUPTED = "the engine ended during the update"
 
 
 class DataReport(Struct, frozen=True):
-    """What became of the data, and that as a sentence. An earlier version left only the latter."""
+    """The outcomes for the data, and their sentence. An earlier version left only the sentence."""
 
     outcomes: Sequence[DataOutcome] = ()
     text: str = ""
 
     @property
     def has_traces(self) -> bool:
-        """Whether the data may differ from those before the update."""
+        """Tell whether the data may differ from those before the update."""
         if not self.outcomes:
             return bool(self.text)
         return any(outcome.Result is not DataResult.SET_BACK for outcome in self.outcomes)
