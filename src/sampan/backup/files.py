@@ -7,6 +7,7 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from sampan.backup import placing
+from sampan.backup.layers import list_files
 from sampan.backup.model import BackupIndex, SavedTree, select_outermost
 from sampan.backup.output import send
 from sampan.backup.parents import make_parents, note_parents, resolve_saved, resolve_typed
@@ -15,7 +16,7 @@ from sampan.backup.session import BackupSession, locate_data
 from sampan.backup.staging import fetch_trees
 from sampan.backup.targets import SavedTarget, find_target
 from sampan.engine.backups.model import BackupRequest
-from sampan.engine.backups.sources import find_folder, is_within, list_mounted
+from sampan.engine.backups.sources import explain_emptied, find_folder, is_within, list_mounted
 from sampan.engine.definitions.model import EngineDefinitions
 from sampan.errors import Conflict
 from sampan.volumes.model import LocalVolume
@@ -76,7 +77,7 @@ class FileRestorer:
         return True
 
     def _is_kept(self, tree: SavedTree, target: Path) -> bool:
-        here = scan_tree(str(target), tree.list_excluded(target) + placing.list_own_entries(target))
+        here = scan_tree(str(target), tree.get_exclusions(target, placing.list_own_entries(target)))
         if here.has_data:
             is_less = 2 * here.entries < tree.entries or 2 * here.size_bytes < tree.size_bytes
             if is_less and target.is_dir() and not tree.engine_file:
@@ -90,7 +91,7 @@ class FileRestorer:
         """Return a saved tree's entries and bytes. The first release didn't note them."""
         if self._index.version > 1:
             return tree.entries, tree.size_bytes
-        files = self._session.restic.list_files(tree.snapshot, tree.stored, is_recursive=True)
+        files = list_files(self._session.restic, tree, is_recursive=True)
         counted = [file for file in files if file.type in {"file", "dir"}]
         return len(counted), sum(file.size for file in counted)
 
@@ -127,9 +128,20 @@ class FileRestorer:
 
     def _fetch(self, wanted: Sequence[tuple[SavedTree, Path]]) -> list[Path]:
         """Fetch the trees to where no running container can change them."""
+        for tree, _ in wanted:
+            self._warn_of_lacks(tree)
         engine = locate_data(self._session.client)
         running = [user for user in engine.users if user.is_running]
         return fetch_trees(self._session, wanted, list_mounted(engine, running, is_written=True))
+
+    def _warn_of_lacks(self, tree: SavedTree) -> None:
+        whole = self._index.find_tree(tree.path) or tree
+        if tree.flaw:
+            send(warning=f"Warning: {whole.title} wasn't saved whole: {tree.flaw}")
+        for part in (whole, *whole.inner):
+            name = part.volume or part.path
+            if name in self._index.emptied and (part is whole or tree.holds(part.path)):
+                send(warning=f"Warning: {explain_emptied(name, self._index.emptied[name])}")
 
     def _prepare(self, tree: SavedTree, place: Path) -> Path:
         """Create a fetched tree's volume or its folders, and return its path."""
@@ -229,8 +241,8 @@ class FileRestorer:
         return folder.is_dir() and all(str(entry) in own for entry in folder.iterdir())
 
     def _is_folder(self, tree: SavedTree) -> bool:
-        files = self._session.restic.list_files(tree.snapshot, tree.stored)
-        return any(file.path == tree.stored and file.type == "dir" for file in files)
+        files = list_files(self._session.restic, tree)
+        return any(not file.path and file.type == "dir" for file in files)
 
     def _restore_part(self, tree: SavedTree, saved: SavedTarget) -> None:
         """Restore a file or folder in `tree`, with those of its parents that are gone."""

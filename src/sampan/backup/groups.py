@@ -3,86 +3,65 @@
 from sampan.backup.model import BackupIndex, SavedGroup, SavedServer, SavedTree, select_outermost
 from sampan.backup.output import send
 from sampan.backup.parents import note_parents
-from sampan.backup.scanning import rescan
+from sampan.backup.scanning import Note, rescan
 from sampan.backup.server import list_swarm_gaps, plan_engine_files
 from sampan.client.api import Client
-from sampan.engine.backups.model import BackupSettings
 from sampan.engine.backups.project_files import list_site_files
 from sampan.engine.backups.sources import (
     ELSEWHERE,
-    EXCLUDED,
     PROJECT,
     DataSource,
     EngineData,
     explain_idle_dumps,
     is_within,
-    list_sources,
 )
 
 MOST_UNASKED_BYTES = 10 * 10**9
 
 
-def measure_source(source: DataSource, *, is_whole: bool = False) -> SavedTree:
+def measure_source(
+    source: DataSource, *, is_whole: bool = False, note: Note | None = None
+) -> SavedTree:
     """Return a source as a tree with its size; note as its `lack` that it awaits a decision.
 
     Measuring ends there, unless the size `is_whole`.
     """
-    tree = SavedTree(path=source.path, stored=source.path, volume=source.volume)
-    tree.users = sorted(source.users)
-    tree.excluded = [path.removeprefix(source.path) for path in source.excluded]
+    tree = SavedTree(
+        path=source.path,
+        stored=source.path,
+        volume=source.volume,
+        users=sorted(source.users),
+        excluded=[path.removeprefix(source.path) for path in source.excluded],
+        patterns=source.patterns,
+    )
     most_bytes = 0 if source.volume or source.is_expected else MOST_UNASKED_BYTES
-    rescan(tree, most_bytes=0 if is_whole else most_bytes)
+    rescan(tree, most_bytes=0 if is_whole else most_bytes, note=note)
     if 0 < most_bytes < tree.size_bytes:
         source.lack = "it has more than 10 GB, and waits for --include or --exclude"
     return tree
 
 
-def plan_index(engine: EngineData, sources: list[DataSource]) -> BackupIndex:
+def plan_index(
+    engine: EngineData, sources: list[DataSource], note: Note | None = None
+) -> BackupIndex:
     """Return an index with the trees and groups of a backup, still without snapshots."""
     index, trees = BackupIndex(version=2, groups=[]), []
     for source in sources:
         index.aliases |= dict.fromkeys(source.names, source.path)
-        tree = None if source.left_out or source.lack else measure_source(source)
+        tree = None if source.left_out or source.lack else measure_source(source, note=note)
         if tree and not source.lack:
             trees.append(tree)
             for name in (one for one in source.names if not is_within(one, [engine.data_root])):
                 note_parents(index.parents, name)
     index.groups = [SavedGroup(name="", trees=select_outermost(trees))]
     index.groups = _join_groups(index, engine)
-    if own := plan_engine_files(engine):
+    if own := plan_engine_files(engine, note):
         index.groups.append(SavedGroup(name="the engine", trees=own))
     folder = engine.server.domains_folder
     index.server = SavedServer(
         guards=engine.server.guards, domains_folder=folder, site_files=list_site_files(folder)
     )
     return index
-
-
-def list_plan(
-    client: Client, engine: EngineData, settings: BackupSettings
-) -> list[dict[str, object]]:
-    """Return the rows of `backup --dry-run`, and send its warnings."""
-    rows = []
-    sources = list_sources(engine, settings)
-    own = plan_engine_files(engine)
-    for source in sources:
-        is_measured = not source.lack and source.left_out in {"", EXCLUDED}
-        tree = measure_source(source, is_whole=True) if is_measured else None
-        rows.append(_make_row(source, tree))
-    rows += [_make_row(DataSource(path=tree.path, users={"the engine"}), tree) for tree in own]
-    warn_of_gaps(client, engine, sources, own)
-    return rows
-
-
-def _make_row(source: DataSource, tree: SavedTree | None) -> dict[str, object]:
-    return {
-        "Name": source.title,
-        "Size": tree.size_bytes if tree else None,
-        "Users": sorted(source.users),
-        "LeftOut": source.left_out,
-        "Lack": "" if source.left_out else source.lack,
-        "Excluded": [] if source.left_out else source.excluded,
-    }
 
 
 def warn_of_gaps(

@@ -16,18 +16,19 @@ from pathlib import Path
 import msgspec
 from msgspec.structs import replace
 
-from sampan.backup import trial
+from sampan.backup import listing, trial
 from sampan.backup.files import FileRestorer
 from sampan.backup.first_release import convert_objects
-from sampan.backup.groups import list_plan
 from sampan.backup.model import BackupIndex
 from sampan.backup.output import StepCounter, send
 from sampan.backup.restic import Restic
 from sampan.backup.restoring import EngineRestorer, restore_swarm, select_project
 from sampan.backup.retention import select_backups
-from sampan.backup.saving import BackupWriter
+from sampan.backup.saving.plan import list_plan
+from sampan.backup.saving.writer import BackupWriter
 from sampan.backup.session import BackupSession, explain, locate_data
 from sampan.backup.settings import check_places, merge_settings
+from sampan.backup.targets import find_container
 from sampan.client.api import Client
 from sampan.client.transport import EngineAddress
 from sampan.engine.backups import model
@@ -70,6 +71,9 @@ class BackupJob:
     def _read_settings(self) -> BackupSettings:
         return merge_settings(read_record(self._file, BackupSettings), self._request.settings)
 
+    def _list_included(self) -> list[str]:
+        return msgspec.convert(self._request.settings, BackupSettings).include
+
     def _open(self, settings: BackupSettings | None = None) -> BackupSession:
         settings = settings or self._read_settings()
         if not settings.repository:
@@ -82,10 +86,14 @@ class BackupJob:
         steps = StepCounter(shows_bytes=self._request.progress)
         return BackupSession(self._client, restic, settings, self._work, steps, self._problems)
 
-    def _open_backup(self) -> tuple[BackupSession, BackupIndex]:
+    def _open_backup(self, *, is_announced: bool = False) -> tuple[BackupSession, BackupIndex]:
         session = self._open()
-        name, index = session.read_index(self._request.backup)
-        self._outcome = JobOutcome(backup=name)
+        backup = session.choose_backup(self._request.backup, self._request.until_s)
+        self._outcome = JobOutcome(backup=backup.short_id)
+        if is_announced:
+            made = f"{backup.time[:10]} {backup.time[11:16]}"
+            send(text=f"Restoring from backup {backup.short_id} of {made}")
+        index = session.read_index(backup)
         return session, index
 
     def _clean(self) -> None:
@@ -110,13 +118,13 @@ class BackupJob:
             )
         write_record(self._file, settings)
         new_key.unlink(missing_ok=True)
-        self._outcome = BackupWriter(session, snapshots).save()
+        self._outcome = BackupWriter(session, snapshots, self._list_included()).save()
 
     def _plan(self) -> None:
         settings = self._read_settings()
         engine = locate_data(self._client)
         check_places(settings, self._request.settings, engine)
-        send(listing=list_plan(self._client, engine, settings))
+        send(listing=list_plan(self._client, engine, settings, self._folder, self._list_included()))
 
     def _recall(self) -> None:
         """Tell what this engine's last backup has, and when the last complete one was made."""
@@ -125,7 +133,7 @@ class BackupJob:
         backups = [backup for backup in backups if backup.hostname == session.restic.host]
         if not backups:
             return
-        trees = session.read_index(backups[-1].id)[1].trees
+        trees = session.read_index(backups[-1]).trees
         trees = [part for tree in trees if not tree.flaw for part in (tree, *tree.inner)]
         self._outcome = JobOutcome(saved=[tree.volume or tree.path for tree in trees])
         for backup in backups:
@@ -134,9 +142,8 @@ class BackupJob:
                 self._outcome = replace(self._outcome, last_good=run)
 
     def _restore(self) -> None:
-        session, index = self._open_backup()
+        session, index = self._open_backup(is_announced=True)
         request = self._request
-        send(text=f"Restoring from backup {self._outcome.backup}")
         convert_objects(session, index, containers=not request.target)
         if request.target:
             FileRestorer(session, index, request).restore_target()
@@ -163,9 +170,13 @@ class BackupJob:
             send(text=f"Backup {self._outcome.backup} passed the test")
 
     def _dump(self) -> None:
-        (session, index), name = self._open_backup(), self._request.target
+        session, index = self._open_backup()
+        name = self._request.target
+        if name not in index.dumps and (container := find_container(index, name)):
+            name = container.Name
         if name not in index.dumps:
-            raise NotFound(f"backup {self._outcome.backup} has no dump of {name}")
+            hint = f"it has those of {', '.join(index.dumps)}" if index.dumps else ""
+            raise NotFound(f"backup {self._outcome.backup} has no dump of {name}", hint=hint)
         for chunk in session.restic.read_file(index.dumps[name], f"{name}.dump"):
             send(data=chunk)
 
@@ -178,20 +189,18 @@ class BackupJob:
                 state.failure and f"the last backup failed: {state.failure}"
             )
             raise
-        backups = [
-            {
-                "ID": one.short_id,
-                "Created": one.time,
-                "Engine": one.hostname,
-                "Volumes": int(one.facts["volumes"]),
-                "Containers": int(one.facts["containers"]),
-                "Size": int(one.facts["size"]),
-                "Problems": int(one.facts["problems"]),
-                "Test": state.tests.get(one.short_id, ""),
-            }
-            for one in reversed(found)
-        ]
-        send(listing={"Backups": backups, "Next": state.due_ns // 10**9, "Failure": state.failure})
+        listing.send_backups(found, state)
+
+    def _files(self) -> None:
+        session, index = self._open_backup()
+        request = self._request
+        convert_objects(session, index, containers=False)
+        if request.target:
+            listing.send_files(
+                session.restic, index, request.target, is_recursive=request.recursive
+            )
+        else:
+            listing.send_content(index)
 
 
 def _end_with_daemon() -> None:

@@ -4,20 +4,48 @@ A backup is several restic snapshots. The last one holds the `BackupIndex`, whic
 it is the commit point, and a later backup removes the snapshots that no index names.
 """
 
+from collections.abc import Iterable
+
 from msgspec import Raw, Struct, field
 from msgspec.structs import replace
 
 from sampan.engine.backups.model import BackupSettings
+from sampan.engine.backups.patterns import is_matched
 from sampan.engine.backups.sources import is_within
 from sampan.engine.definitions.model import EngineDefinitions
+
+CHANGED_FILES = "files"
+CHANGED_NAMES = "names.json"
+
+
+class SavedChanges(Struct, frozen=True):
+    """The folder in a second snapshot that has the changes of the tree at `root` (layers.py)."""
+
+    root: str
+    stored: str
+
+
+class TreeExclusions(Struct, frozen=True):
+    """The paths that are left out of a tree at `root`; `in` asks about one."""
+
+    root: str
+    paths: frozenset[str]
+    patterns: list[str]
+
+    def __contains__(self, path: object) -> bool:
+        if path in self.paths:
+            return True
+        return bool(self.patterns) and is_matched(str(path).removeprefix(self.root), self.patterns)
 
 
 class SavedTree(Struct, kw_only=True, omit_defaults=True, eq=False):
     """A volume's folder, a file or folder of the host, or an engine's file (server.py).
 
-    `stored` is its path in `snapshot`, and `excluded` has the ends of the paths that are left out.
-    `inner` are the mounts and project files inside it. The figures and `sign` are those of a
-    `TreeScan`. `flaw` says why it is not whole, or not of one moment.
+    `stored` is its path in `snapshot`. If it has `changes`, `snapshot` is `FIRST+SECOND`, which
+    earlier releases fail to restore, as they should. `excluded` has the ends of the paths that are
+    left out, and `patterns` match more. `inner` are the mounts and project files inside it. The
+    figures and `sign` are those of a `TreeScan`. `flaw` says why it is not whole, or not of one
+    moment.
     """
 
     path: str
@@ -27,11 +55,14 @@ class SavedTree(Struct, kw_only=True, omit_defaults=True, eq=False):
     snapshot: str = ""
     users: list[str] = []
     excluded: list[str] = []
+    patterns: list[str] = []
+    changes: SavedChanges | None = None
     inner: list["SavedTree"] = []
     entries: int = 0
     size_bytes: int = 0
     disk_bytes: int = 0
     sign: int | None = None
+    has_data: bool | None = None
     flaw: str = ""
 
     @property
@@ -42,14 +73,24 @@ class SavedTree(Struct, kw_only=True, omit_defaults=True, eq=False):
         """Return the excluded paths for a copy of the tree at `root`."""
         return [f"{root}{end}" for end in self.excluded]
 
+    def get_exclusions(self, root: object, more: Iterable[str] = ()) -> TreeExclusions:
+        """Return all that is left out of a copy of the tree at `root`, and `more` paths."""
+        paths = frozenset([*self.list_excluded(root), *more])
+        return TreeExclusions(str(root), paths, self.patterns)
+
     def holds(self, path: str) -> bool:
         is_inside = f"{path}/".startswith(f"{self.path}/")
-        return is_inside and not is_within(path, self.list_excluded(self.path))
+        if not is_inside or is_within(path, self.list_excluded(self.path)):
+            return False
+        return not is_matched(path.removeprefix(self.path), self.patterns)
 
     def narrow(self, part: "SavedTree") -> "SavedTree":
         """Return a part of this tree as a tree that can be restored alone."""
         end = part.path.removeprefix(self.path)
-        part.stored, part.snapshot, part.flaw = self.stored + end, self.snapshot, self.flaw
+        part.stored = self.stored + end
+        part.snapshot = self.snapshot
+        part.changes = self.changes
+        part.flaw = self.flaw
         return part
 
 
@@ -98,6 +139,7 @@ class BackupIndex(Struct, kw_only=True):
     aliases: dict[str, str] = {}
     parents: dict[str, SavedParent] = {}
     problems: dict[str, str] = {}
+    emptied: dict[str, str] = {}  # by volume or path, the last backup with its content
     settings: BackupSettings | None = None  # without repository, key and credentials
     server: SavedServer = field(default_factory=SavedServer)
     volumes: list[Raw] = []  # version 1, as are the next two

@@ -1,5 +1,6 @@
 """Run restic, 0.14 or later, on one repository. Each call is logged."""
 
+import errno
 import os
 import re
 import select
@@ -27,6 +28,9 @@ _INCOMPLETE = 3  # restic's status for a snapshot that lacks unreadable files
 _CONTACT_S = 60  # since 0.18 restic tries a server for 15 minutes
 _LOOK_S = 0.2
 _CHUNK = 1 << 18
+_PROGRESS_BYTES = 1 << 16
+_NOT_UTF8 = re.compile("[\udc80-\udcff]")
+_STACK_FRAME = re.compile(r"\S+\.(go|s):\d+|(main|runtime|github\.com|golang\.org)[./]\S+")
 _INHERITED = ("PATH", "HOME", "HTTP_PROXY", "HTTPS_PROXY", "NO_PROXY")
 
 Watch = Callable[[], None]  # called while restic works; raises to end it
@@ -38,6 +42,8 @@ class ResticFailed(Unavailable):
     def __init__(self, verb: str, said: str) -> None:
         hint = "give the repository's key with --key-file" if "wrong password" in said else ""
         words = " ".join(word for word in said.split() if word != "Fatal:")
+        if verb == "forget" and re.search(r"\b403\b|[Aa]ccess ?[Dd]enied", said):
+            words = f"{words[-400:]} (for a repository that is append-only, use --keep all)"
         super().__init__(f"restic {verb}: {words[-600:]}", hint=hint)
 
 
@@ -90,6 +96,11 @@ class ResticReading(Struct):
     size_bytes: int = 0
     entries: Counter[str] = msgspec.field(default_factory=Counter)
     errors: dict[str, str] = {}
+    saved: set[str] = set()
+
+    def has(self, path: str) -> bool:
+        """Return whether restic has saved a file or folder. Its JSON can't name all bytes."""
+        return path in self.saved or _NOT_UTF8.sub("\ufffd", path) in self.saved
 
 
 class Restic:
@@ -117,15 +128,19 @@ class Restic:
         feed: Iterable[bytes] = (),
         watch: Watch = lambda: None,
         on_unread: Callable[[_Line], None] = lambda _: None,
+        patience_s: float | None = None,
     ) -> Generator[bytes, None, None]:
         """Run restic and yield its output. Raises ResticFailed."""
-        self._said, began, (reading, writing) = deque(maxlen=20), time.monotonic(), os.pipe()
-        argv, env = [self._program, *words], self._environment
-        run = subprocess.Popen(argv, env=env, stdin=PIPE, stdout=PIPE, stderr=writing)
+        self._said = deque(maxlen=20)
+        began = time.monotonic()
+        reading, writing = os.pipe()
+        argv = [self._program, *words]
+        run = subprocess.Popen(argv, env=self._environment, stdin=PIPE, stdout=PIPE, stderr=writing)
         os.close(writing)
         listener = threading.Thread(target=_listen, args=(reading, self._said, on_unread))
         listener.daemon = True  # restic's ssh may outlive it
         listener.start()
+        progress = _Progress(run.pid, patience_s)
         assert run.stdin is not None
         assert run.stdout is not None
         try:
@@ -134,6 +149,7 @@ class Restic:
                 run.stdin.close()
             while True:
                 watch()
+                progress.check()
                 if select.select([run.stdout], [], [], _LOOK_S)[0]:
                     if not (chunk := os.read(run.stdout.fileno(), _CHUNK)):
                         break
@@ -197,11 +213,19 @@ class Restic:
         paths: Sequence[str],
         excluded: Sequence[str],
         options: Sequence[str],
-        watch: Watch,
         show: Callable[[int], None],
+        *,
+        watch: Watch = lambda: None,
+        patience_s: float | None = None,
     ) -> ResticReading:
-        """Make a snapshot of the paths. `show` gets the bytes read."""
-        reading, known, rest = ResticReading(), set(paths), b""
+        """Make a snapshot of the paths without what the patterns in `excluded` match.
+
+        `show` gets the bytes read. Raises Unavailable after `patience_s` without progress.
+        """
+        reading = ResticReading()
+        known = set(paths)
+        unread = set()
+        rest = b""
 
         def list_above(item: str) -> list[str]:
             above = []
@@ -212,25 +236,29 @@ class Restic:
             return above
 
         def note_unread(line: _Line) -> None:
-            if line.during != "scan":  # the reading meets these errors again
-                for path in list_above(line.item) or paths:
-                    name = line.item.removeprefix(path)[-200:] or "/"
-                    reading.errors.setdefault(path, f"{name} wasn't read: {_explain(line)}")
+            if line.during == "scan" or _is_gone(line):  # the reading meets a scan's errors again
+                return
+            unread.add(line.item)
+            for path in list_above(line.item) or paths:
+                name = line.item.removeprefix(path)[-200:] or "/"
+                reading.errors.setdefault(path, f"{name} wasn't read: {_explain(line)}")
 
         words = ["backup", "--json", "--verbose=2", "--host", self.host, *options]
-        words += ["--files-from-raw", "-", *(f"--exclude={_escape(path)}" for path in excluded)]
+        words += ["--files-from-raw", "-", *(f"--exclude={pattern}" for pattern in excluded)]
         names = [os.fsencode(path) + b"\0" for path in paths]
-        with closing(self._stream(words, names, watch, note_unread)) as chunks:
+        with closing(self._stream(words, names, watch, note_unread, patience_s)) as chunks:
             for chunk in chunks:
                 *lines, rest = (rest + chunk).split(b"\n")
                 for line in map(_decode, lines):
                     if line.message_type == "verbose_status":
                         reading.entries.update(list_above(line.item))
+                        reading.saved.add(line.item.rstrip("/"))
                     elif line.bytes_done:
                         show(line.bytes_done)
                     reading.snapshot = line.snapshot_id[:8] or reading.snapshot
         if not reading.snapshot:
             raise ResticFailed("backup", " ".join(self._said) or "no snapshot was made")
+        reading.saved -= unread
         return reading
 
     def save_stream(self, name: str, chunks: Iterable[bytes], tags: Sequence[str]) -> ResticReading:
@@ -264,7 +292,7 @@ class Restic:
 
     def restore(self, snapshot: str, paths: Sequence[str], target: Path, watch: Watch) -> None:
         """Restore the paths, each below `target` with its whole path."""
-        words = [f"--target={target}", *(f"--include={_escape(path)}" for path in paths)]
+        words = [f"--target={target}", *(f"--include={escape_path(path)}" for path in paths)]
         sparse = ["--sparse"] if self.keeps_holes else []
         self.run("restore", "--no-lock", "--quiet", snapshot, *sparse, *words, watch=watch)
 
@@ -281,7 +309,8 @@ def _listen(descriptor: int, said: deque[str], on_unread: Callable[[_Line], None
             if line.message_type == "error":
                 on_unread(line)
             elif text := (line.message or raw.decode(errors="replace")).strip():
-                said.append(text)
+                if not _STACK_FRAME.fullmatch(text):
+                    said.append(text)
                 if "retrying" in text or text.startswith("subprocess "):
                     send(warning=f"restic: {text}")
 
@@ -300,6 +329,47 @@ def _explain(line: _Line) -> str:
     return cause.message.rpartition(": ")[2] or "restic names no cause"
 
 
-def _escape(path: str) -> str:
-    """Return the pattern that matches just this path."""
-    return re.sub(r"[\\*?[]", r"\\\g<0>", path)
+def _is_gone(line: _Line) -> bool:
+    """Return whether an error is about a file that was deleted while restic worked."""
+    if _explain(line) == os.strerror(errno.ENOENT).lower():
+        return True
+    try:
+        os.lstat(line.item)
+    except (FileNotFoundError, NotADirectoryError):
+        return line.item.startswith("/") and "\ufffd" not in line.item
+    except OSError:
+        return False
+    return False
+
+
+def escape_path(path: str, *, then: str = "") -> str:
+    """Return the pattern that matches just this path, or what our pattern `then` does below it."""
+    escaped = re.sub(r"[\\*?[]", r"\\\g<0>", path)
+    return escaped + "/" + re.sub(r"[\\[]", r"\\\g<0>", then) if then else escaped
+
+
+class _Progress:
+    """Watches a process, which makes progress while it reads or writes more than status lines."""
+
+    def __init__(self, pid: int, patience_s: float | None) -> None:
+        self._counters = Path(f"/proc/{pid}/io")
+        self._patience_s = patience_s
+        self._moved_bytes = 0
+        self._moved_s = time.monotonic()
+
+    def check(self) -> None:
+        if self._patience_s is None:
+            return
+        try:
+            words = self._counters.read_text().split()
+        except OSError:  # it has ended, or the kernel doesn't count
+            return
+        moved_bytes = int(words[1]) + int(words[3])  # rchar and wchar
+        if moved_bytes > self._moved_bytes + _PROGRESS_BYTES:
+            self._moved_bytes = moved_bytes
+            self._moved_s = time.monotonic()
+        elif time.monotonic() > self._moved_s + self._patience_s:
+            raise Unavailable(
+                f"restic made no progress for {self._patience_s:.0f} s of its pause: if a paused "
+                "container leads to the repository, make room in the data root for a copy"
+            )

@@ -1,7 +1,8 @@
 """Decide which of an engine's snapshots may be forgotten. Pure.
 
 The snapshot of a backup's index has the tags `sampan=index`, `parts` (the other snapshots),
-`serial` (its number on its engine: clocks may be wrong) and `lacks` (a hash for each problem).
+`serial` (its number on its engine: clocks may be wrong) and `lacks` (a hash for each problem,
+and for each place that was emptied).
 """
 
 from collections.abc import Sequence
@@ -10,6 +11,7 @@ from datetime import date
 from sampan.backup.restic import ResticSnapshot
 from sampan.errors import InvalidArgument
 
+KEEP_ALL = "all"  # for repositories that are append-only
 _PERIODS = {"hourly": 13, "daily": 10, "weekly": 0, "monthly": 7, "yearly": 4}  # letters of a time
 
 
@@ -18,7 +20,7 @@ def parse_keep(text: str) -> dict[str, int]:
     rules = ["".join(rule.lower().split()).partition("=")[::2] for rule in text.split(",")]
     names = ("last", *_PERIODS)
     if not all(name in names and count.isdecimal() and int(count) for name, count in rules):
-        hint = f"give counts for {', '.join(names)}, such as daily=7,weekly=4"
+        hint = f"give counts for {', '.join(names)}, such as daily=7,weekly=4; or all"
         raise InvalidArgument(f'invalid retention rule "{text}"', hint=hint)
     return {name: int(count) for name, count in rules}
 
@@ -64,6 +66,5 @@ def _name_slot(backup: ResticSnapshot, period: str) -> object:
 
 
 def _list_lacks(backup: ResticSnapshot) -> set[str]:
-    if backup.facts["problems"] == "0":
-        return set()
-    return set(backup.facts.get("lacks", backup.id).split("+"))  # the first release didn't tell
+    unknown = "" if backup.facts["problems"] == "0" else backup.id  # the first release didn't tell
+    return set(backup.facts.get("lacks", unknown).split("+")) - {""}

@@ -1,22 +1,27 @@
 """Measure a file or tree, and tell whether it changes."""
 
+import errno
 import os
 import stat
-from collections.abc import Collection, Iterator
+from collections.abc import Callable, Container, Iterator
 
 from msgspec import Struct
 
 from sampan.backup.model import SavedTree
 from sampan.backup.restic import Watch
 
+GONE = (errno.ENOENT, errno.ENOTDIR, errno.ELOOP)  # an entry was removed or replaced meanwhile
 _PLACEHOLDERS = frozenset({".gitkeep", ".gitignore", ".keep"})
+
+Note = Callable[[str, os.stat_result], None]  # is told each entry, a folder before those in it
 
 
 class TreeScan(Struct):
     """`entries` counts files and folders, as restic does, and `size_bytes` each inode once.
 
-    `sign` differs after any change; it is None if the tree couldn't be read as a whole. A tree
-    `has_data` unless it is an empty file, or has only folders and the files that keep these in Git.
+    `sign` differs after any change; it is None if the tree couldn't be read as a whole, and then
+    `failure` names an entry that exists but can't be read. A tree `has_data` unless it is an empty
+    file, or has only folders and the files that keep these in Git.
     """
 
     entries: int = 0
@@ -24,53 +29,84 @@ class TreeScan(Struct):
     disk_bytes: int = 0
     sign: int | None = 0
     has_data: bool = False
+    failure: str = ""
+
+    def copy_to(self, tree: SavedTree) -> None:
+        tree.entries = self.entries
+        tree.size_bytes = self.size_bytes
+        tree.disk_bytes = self.disk_bytes
+        tree.sign = self.sign
+        tree.has_data = self.has_data
+
+
+def sign_entry(facts: os.stat_result) -> int:
+    """Return a number that differs after any change of a file or of a folder's names."""
+    return hash((facts.st_dev, facts.st_ino, facts.st_ctime_ns, facts.st_size))
+
+
+def explain_unread(path: str, root: str, reason: str) -> str:
+    name = os.fsencode(path.removeprefix(root)[-200:]).decode(errors="backslashreplace")
+    return f"{name or '/'} wasn't read: {reason}"
 
 
 def scan_tree(
-    root: str, excluded: Collection[str] = (), watch: Watch = lambda: None, most_bytes: int = 0
+    root: str,
+    excluded: Container[str] = (),
+    watch: Watch = lambda: None,
+    most_bytes: int = 0,
+    note: Note | None = None,
 ) -> TreeScan:
     """Scan a tree without the `excluded` paths; stop once it exceeds `most_bytes`, if given."""
-    scan, linked, errors, sign = TreeScan(), set(), list[OSError](), 0
-    for path, found in _walk(root, excluded, errors, watch):
-        sign += hash((path, found.st_ino, found.st_ctime_ns, found.st_size))
-        is_file, is_folder = stat.S_ISREG(found.st_mode), stat.S_ISDIR(found.st_mode)
+    scan = TreeScan()
+    linked = set()
+    errors: list[OSError] = []
+    sign = 0
+    for path, facts in _walk(root, excluded, errors, watch):
+        if note:
+            note(path, facts)
+        sign += hash((path, sign_entry(facts)))
+        is_file = stat.S_ISREG(facts.st_mode)
+        is_folder = stat.S_ISDIR(facts.st_mode)
         scan.entries += is_file or is_folder
         scan.has_data = scan.has_data or not (is_folder or path.rpartition("/")[2] in _PLACEHOLDERS)
-        if (found.st_dev, found.st_ino) not in linked:
-            scan.size_bytes += found.st_size * is_file
-            scan.disk_bytes += found.st_blocks * 512
-        if is_file and found.st_nlink > 1:
-            linked.add((found.st_dev, found.st_ino))
+        if is_file and facts.st_nlink > 1:
+            if (facts.st_dev, facts.st_ino) in linked:
+                continue
+            linked.add((facts.st_dev, facts.st_ino))
+        scan.size_bytes += facts.st_size if is_file else 0
+        scan.disk_bytes += facts.st_blocks * 512
         if 0 < most_bytes < scan.size_bytes:
             break
     scan.has_data &= bool(scan.size_bytes) or not os.path.isfile(root)  # noqa: PTH113 - never raises
     scan.sign = None if errors else sign % 2**63
-    scan.has_data |= any(not isinstance(error, FileNotFoundError) for error in errors)
+    if error := next((error for error in errors if error.errno not in GONE), None):
+        scan.has_data = True
+        scan.failure = explain_unread(error.filename or root, root, str(error.strerror).lower())
     return scan
 
 
-def rescan(tree: SavedTree, watch: Watch = lambda: None, most_bytes: int = 0) -> bool:
+def rescan(
+    tree: SavedTree, watch: Watch = lambda: None, most_bytes: int = 0, note: Note | None = None
+) -> bool:
     """Note a tree's present figures in it, and return whether it may have changed."""
-    scan, before = (
-        scan_tree(tree.stored, tree.list_excluded(tree.stored), watch, most_bytes),
-        tree.sign,
-    )
-    tree.entries, tree.sign = scan.entries, scan.sign
-    tree.size_bytes, tree.disk_bytes = scan.size_bytes, scan.disk_bytes
+    before = tree.sign
+    scan = scan_tree(tree.stored, tree.get_exclusions(tree.stored), watch, most_bytes, note)
+    scan.copy_to(tree)
     return scan.sign is None or scan.sign != before
 
 
 def _walk(
-    root: str, excluded: Collection[str], errors: list[OSError], watch: Watch
+    root: str, excluded: Container[str], errors: list[OSError], watch: Watch
 ) -> Iterator[tuple[str, os.stat_result]]:
     pending = [root]
     while pending:
         path = pending.pop()
         try:
-            yield path, (found := os.lstat(path))
-            if stat.S_ISDIR(found.st_mode):
+            facts = os.lstat(path)
+            yield path, facts
+            if stat.S_ISDIR(facts.st_mode):
                 watch()
                 below = (f"{path}/{name}" for name in os.listdir(path))  # noqa: PTH208 - quicker
-                pending += [one for one in below if one not in excluded]
+                pending += [entry for entry in below if entry not in excluded]
         except OSError as error:
             errors.append(error)

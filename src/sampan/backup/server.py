@@ -11,7 +11,7 @@ from pathlib import Path
 
 from sampan.backup.model import BackupIndex, SavedTree
 from sampan.backup.output import send
-from sampan.backup.scanning import rescan
+from sampan.backup.scanning import Note, rescan
 from sampan.client.api import Client
 from sampan.client.errors import EngineError
 from sampan.engine.backups.model import ENGINE_FILES
@@ -25,7 +25,7 @@ CONFIG_COPY = "backup/daemon.json"
 SWARM_COPY = "backup/swarm/"
 
 
-def plan_engine_files(engine: EngineData) -> list[SavedTree]:
+def plan_engine_files(engine: EngineData, note: Note | None = None) -> list[SavedTree]:
     """Return the engine's own files that exist, as measured trees."""
     paths = {name: f"{engine.data_root}/{name}" for name in ENGINE_FILES}
     if engine.server.config_file:
@@ -37,7 +37,7 @@ def plan_engine_files(engine: EngineData) -> list[SavedTree]:
     for name, path in paths.items():
         resolved = os.path.realpath(path)
         trees.append(SavedTree(path=resolved, stored=resolved, engine_file=name))
-        rescan(trees[-1])
+        rescan(trees[-1], note=note)
     return [tree for tree in trees if tree.entries]
 
 

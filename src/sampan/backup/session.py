@@ -9,7 +9,7 @@ from msgspec import Struct
 
 from sampan.backup.model import BackupIndex
 from sampan.backup.output import StepCounter, send
-from sampan.backup.restic import Restic
+from sampan.backup.restic import Restic, ResticSnapshot
 from sampan.backup.retention import select_backups
 from sampan.client.api import JSON_TYPE, Client
 from sampan.client.errors import EngineError
@@ -18,6 +18,8 @@ from sampan.engine.backups.model import BackupSettings
 from sampan.engine.backups.sources import EngineData
 from sampan.engine.definitions.model import EngineDefinitions
 from sampan.errors import Internal, NotFound, SampanError, SystemFailed
+from sampan.lib.go.gotime import parse_ns
+from sampan.lib.units import NANOS
 from sampan.oci.image_config import ImageRunConfig
 from sampan.wire import codec
 from sampan.wire.container_views import StateView
@@ -42,6 +44,10 @@ def locate_data(client: Client) -> EngineData:
     return codec.convert(client.get("/backups/data"), EngineData)
 
 
+def _is_empty(backup: ResticSnapshot) -> bool:
+    return backup.facts["volumes"] == "0" and backup.facts["containers"] == "0"
+
+
 class BackupSession(Struct, frozen=True):
     """`problems` gathers by subject the failures that don't stop the job, but make it fail."""
 
@@ -60,29 +66,34 @@ class BackupSession(Struct, frozen=True):
         except (SampanError, OSError) as error:
             self.problems.update(dict.fromkeys(subjects, explain(error)))
 
-    def read_index(self, wanted: str) -> tuple[str, BackupIndex]:
-        """Return a backup's id and index. Without `wanted` that is this engine's last backup that
-        isn't empty, or else the repository's. Raises NotFound.
+    def choose_backup(self, wanted: str, until_s: int = 0) -> ResticSnapshot:
+        """Return the backup with the `wanted` id. Without one that is this engine's last backup
+        before `until_s` that isn't empty, or else the repository's. Raises NotFound.
         """
-        found = select_backups(self.restic.list_snapshots())
-        found = [one for one in found if one.id.startswith(wanted)]
-        filled = [
-            one for one in found if (one.facts["volumes"], one.facts["containers"]) != ("0", "0")
-        ]
-        own = [one for one in filled if one.hostname == self.restic.host]
+        backups = select_backups(self.restic.list_snapshots())
+        found = [backup for backup in backups if backup.id.startswith(wanted)]
+        if until_s:
+            found = [backup for backup in found if parse_ns(backup.time) < until_s * NANOS]
+        if not backups and not wanted:
+            raise NotFound("the repository has no backup")
         if not found:
-            raise NotFound(
-                f"no such backup: {wanted}" if wanted else "the repository has no backup"
-            )
+            lack = f"no such backup: {wanted}" if wanted else "no backup is that old"
+            hint = "name an ID of `sampan backup ls`, a date such as 2026-12-22, or latest"
+            raise NotFound(lack, hint=hint)
+        filled = [backup for backup in found if not _is_empty(backup)]
+        own = [backup for backup in filled if backup.hostname == self.restic.host]
         chosen = (own or filled or found)[-1]
-        for host, other in {one.hostname: one.short_id for one in filled}.items():
+        for host, other in {backup.hostname: backup.short_id for backup in filled}.items():
             if host != chosen.hostname:
                 send(warning=f"The last backup of another engine, {host}, is --backup {other}")
-        name = chosen.short_id
         if chosen.facts["problems"] != "0":
+            name = chosen.short_id
             send(warning=f"Warning: backup {name} is incomplete; `sampan backup ls` shows others")
-        text = b"".join(self.restic.read_file(name, INDEX))
-        return name, msgspec.json.decode(text, type=BackupIndex)
+        return chosen
+
+    def read_index(self, backup: ResticSnapshot) -> BackupIndex:
+        text = b"".join(self.restic.read_file(backup.short_id, INDEX))
+        return msgspec.json.decode(text, type=BackupIndex)
 
     def export(self, containers: Iterable[str] = ()) -> EngineDefinitions:
         """Return the engine's definitions, or only those of the named containers."""

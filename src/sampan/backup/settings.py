@@ -7,8 +7,9 @@ from pathlib import Path
 import msgspec
 from msgspec.structs import asdict, replace
 
-from sampan.backup.retention import parse_keep
+from sampan.backup.retention import KEEP_ALL, parse_keep
 from sampan.engine.backups.model import BackupSettings
+from sampan.engine.backups.patterns import is_pattern
 from sampan.engine.backups.sources import KERNEL_TREES, EngineData, is_within, list_sources
 from sampan.errors import InvalidArgument
 from sampan.lib.cron import parse_schedule
@@ -29,10 +30,17 @@ def merge_settings(stored: BackupSettings, given: Mapping[str, object]) -> Backu
         raise InvalidArgument("the webhook must be an http or https address")
     if merged.schedule != "off":
         parse_schedule(merged.schedule, merged.timezone)
-    parse_keep(merged.keep)
+    if merged.keep.strip().lower() == KEEP_ALL:
+        merged = replace(merged, keep=KEEP_ALL)
+    else:
+        parse_keep(merged.keep)
     included = set(merged.include if "include" in given else ())
     excluded = set(merged.exclude if "exclude" in given else ())
     exclude = sorted(set(stored.exclude) - included | excluded)
+    for pattern in [name for name in included if is_pattern(name) and not os.path.lexists(name)]:
+        if pattern not in stored.exclude:
+            raise InvalidArgument(f"{pattern} can't be included", hint="name a file or folder")
+        included.remove(pattern)  # which only undoes its exclusion
     for path in included:
         if path == "/" or is_within(path, KERNEL_TREES):
             raise InvalidArgument(f"{path} can't be saved", hint="include the folders with data")
@@ -46,6 +54,8 @@ def check_places(settings: BackupSettings, given: Mapping[str, object], engine: 
     """Refuse a new repository above the data, and paths or volumes that don't exist."""
     chosen, volumes = msgspec.convert(given, BackupSettings), {one.Name for one in engine.volumes}
     for name in {*chosen.include, *chosen.exclude} - volumes:
+        if is_pattern(name):
+            continue
         if not name.startswith("/"):
             raise InvalidArgument(f"no such volume: {name}", hint=f"for a folder, write ./{name}")
         if name in chosen.include and not os.path.lexists(name):

@@ -11,6 +11,7 @@ from collections.abc import Collection, Sequence
 from contextlib import suppress
 from pathlib import Path
 
+from sampan.backup.layers import restore_trees
 from sampan.backup.model import SavedTree
 from sampan.backup.parents import hold_folder
 from sampan.backup.session import BackupSession
@@ -139,6 +140,6 @@ def _fetch(session: BackupSession, stage: Path, token: str, trees: list[SavedTre
         session.steps.show(max(before_bytes - room_bytes, 0), total_bytes)
 
     for snapshot in {tree.snapshot for tree in trees}:
-        stored = [tree.stored for tree in trees if tree.snapshot == snapshot]
-        session.restic.restore(snapshot, stored, stage / f"{token}{snapshot}", watch)
+        together = [tree for tree in trees if tree.snapshot == snapshot]
+        restore_trees(session.restic, together, stage / f"{token}{snapshot}", watch)
     sync_folder(stage)

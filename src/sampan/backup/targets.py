@@ -8,6 +8,7 @@ from collections.abc import Mapping
 
 from msgspec import Struct
 
+from sampan.backup.layers import list_files
 from sampan.backup.model import BackupIndex, SavedTree
 from sampan.backup.restic import Restic
 from sampan.engine.backups.sources import is_within
@@ -82,7 +83,7 @@ def _find_in_volume(restic: Restic, index: BackupIndex, tree: SavedTree, file: s
     for container in index.definitions.Containers:
         mounts += [mount for mount in container.Mounts if mount.Name == tree.volume]
     inside = _find_in_mounts(index, mounts, file) if file.startswith("/") else None
-    if inside and not restic.list_files(tree.snapshot, target.narrow().stored):
+    if inside and not list_files(restic, target.narrow()):
         return inside
     return target
 

@@ -29,6 +29,7 @@ alerts test | recorder.alerts:TEST | - | Send a test message to the receivers
 attach | containers.attach:ATTACH | running - | \
     Attach the terminal's input and output to a running container
 backup | backups:BACKUP | - | Back up volumes and projects, now and on a schedule
+backup files | backups:FILES | - | List the volumes, folders and files in a backup
 backup ls | backups:LS | - | List backups and the results of their tests
 backup test | backups:TEST | - | Restore a backup into a temporary project
 commit | containers.commit:COMMIT | container image - | \

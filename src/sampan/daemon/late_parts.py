@@ -20,6 +20,7 @@ from sampan.daemon.jobs import start_jobs
 from sampan.daemon.mechanisms import Mechanisms
 from sampan.daemon.swarm_seat import SwarmSeat
 from sampan.engine.backups.coverage import BackupCoverage
+from sampan.engine.backups.model import ServerSetup
 from sampan.engine.backups.pauses import BackupPauses
 from sampan.engine.backups.results import BackupResults
 from sampan.engine.backups.service import BackupService
@@ -94,11 +95,11 @@ async def make_late_parts(
     stored_jobs = JobStore(core.storage.documents("jobs"))
     results = BackupResults(**core.shared, folder=core.instance.data_root / "backup")
     backups = BackupService(results, core.instance.exec_root / "backup.sock")
-    coverage = BackupCoverage(results=results, volumes=parts.volumes, jobs=stored_jobs)
+    domains = DomainWiring(core)
+    coverage = _make_coverage(core, parts, results, stored_jobs, domains)
     pauses = BackupPauses(**core.shared)
     await pauses.end_visible(results.folder / "paused.json")
     advise_on_firewall(core)
-    domains = DomainWiring(core)
     recorder = _start_recorder(core, parts, containers, coverage)
     networks = _make_networks(core, parts, swarm)
     definitions = DefinitionService(
@@ -143,6 +144,24 @@ def _make_networks(core: Core, parts: Mechanisms, swarm: SwarmSeat) -> LocalNetw
         trash=core.trash,
         is_in_swarm=swarm.has_network,
     )
+
+
+def _make_coverage(
+    core: Core, parts: Mechanisms, results: BackupResults, jobs: JobStore, domains: DomainWiring
+) -> BackupCoverage:
+    guards = {}
+    if core.config.publish_mode == "firewall":
+        guards["publish-mode"] = "firewall"
+    if core.config.userns_remap:
+        guards["userns-remap"] = core.config.userns_remap
+    coverage = BackupCoverage(
+        results=results,
+        volumes=parts.volumes,
+        jobs=jobs,
+        describe_server=lambda: ServerSetup(str(core.config.config_file), domains.folder, guards),
+    )
+    core.events.advisers.append(coverage.advise)
+    return coverage
 
 
 def _start_recorder(

@@ -13,6 +13,7 @@ def engine(file_engine, tmp_path):
     repository, _, key = make_repository(tmp_path)
     settings = {"repository": str(repository), "key": key.read_text(), "schedule": "off"}
     shutil.rmtree(file_engine.home / "data/backup/cache", ignore_errors=True)
+    (file_engine.home / "data/backup/places.json").unlink(missing_ok=True)
     write_files(file_engine.home, {"data/backup/settings.json": json.dumps(settings)})
     yield file_engine
     tidy(file_engine)

@@ -162,7 +162,7 @@ def test_data_on_a_disk_of_its_own_is_restored_there(engine, tmp_path):
         )
         assert [describe_files(one), describe_files(two)] == saved
         engine.docker("stop", "-t0", "app")
-    assert f"{one}/bound: it doesn't exist" in refuse(engine.sampan, "backup")  # it isn't mounted
+    assert f"{one}/bound: the disk at {one} isn't mounted" in refuse(engine.sampan, "backup")
 
 
 def test_a_repository_above_the_data_is_refused(engine, tmp_path):

@@ -206,7 +206,7 @@ def test_a_restored_machine_is_like_the_lost_one(disk, kind, restic, tmp_path, m
             confirmed = server.start_writing()
             said = lost.sampan("backup", "--to", *server.source, "--keep", "last=3", timeout=300)
             assert ("Paused project shop" in said.stdout, said.stderr.count("Warning")) == (True, 0)
-            assert ("--ignore-inode" in lost.log.read_text()) == (kind == "xfs")  # read from clones
+            assert "sampan=changes" in lost.log.read_text()  # restic has read copies
             assert lost.call("GET", "/backups/status")["unsaved"] == []
             before, rights = server.describe()
             updated = server.update()

@@ -1,19 +1,21 @@
-"""`backup`, `backup ls`, `backup test` and `restore`. The engine does the work, on its machine."""
+"""`backup`, its verbs, and `restore`. The engine does the work, on its machine."""
 
 import binascii
 import os
 import sys
+import time
 from pathlib import Path
 
 from sampan.cli.command import Command, Exit
 from sampan.cli.context import Context
 from sampan.cli.hints import Any
-from sampan.cli.human import format_age, format_local_time, format_size, parse_seconds
+from sampan.cli.human import format_local_time, format_size, parse_seconds
 from sampan.cli.output import align
 from sampan.errors import SampanError
 from sampan.lib.features import BACKUP_CHOICES, BACKUP_FILES, BACKUPS
 from sampan.lib.jsontext import encode
 from sampan.lib.text.flags import Flag, Flags
+from sampan.lib.text.textfile import NotText, decode_text
 
 _SERVERS = ("sftp:", "s3:", "rest:", "b2:", "azure:", "gs:")
 _CREDENTIALS = ("AWS_", "B2_", "AZURE_", "GOOGLE_", "RESTIC_REST_", "RESTIC_CACERT")
@@ -22,11 +24,18 @@ _FEATURES = {
     **dict.fromkeys(("include", "exclude", "max-dump", "dry-run", "project"), BACKUP_CHOICES),
     **dict.fromkeys(("swarm", "unguarded"), BACKUP_FILES),
 }
+_DATE_FORMS = {"%Y-%m-%d": 2, "%Y-%m-%d %H:%M": 4}  # with the last field's place in a time tuple
 _LOGGED_LINES = 10  # of progress, of which one is printed where no terminal shows them
 
 
+def _is_pattern(text: str) -> bool:
+    return "*" in text or "?" in text
+
+
 def _complete_name(text: str) -> str:
-    """Return a volume's name as it is, and a path as an absolute one."""
+    """Return a volume's name or a pattern of names as it is, and a path as an absolute one."""
+    if _is_pattern(text) and ("/" not in text.rstrip("/") or text.startswith("**/")):
+        return text.rstrip("/")
     is_path = text.startswith((".", "~")) or "/" in text.partition(":")[0]
     return os.path.abspath(os.path.expanduser(text)) if is_path else text
 
@@ -46,13 +55,35 @@ def _read_settings(context: Context, flags: Flags) -> dict[str, object]:
         if found := {name: value for name, value in variables if name.startswith(_CREDENTIALS)}:
             given["environment"] = found
     if file := flags.text("key-file"):
-        try:
-            given["key"] = (sys.stdin.readline() if file == "-" else Path(file).read_text()).strip()
-        except (OSError, UnicodeError) as error:
-            raise Exit(1, f"can't read the key: {error}") from error
-        if not given["key"]:
-            raise Exit(1, f"no key in {file}")
+        given["key"] = _read_key(file)
     return given
+
+
+def _read_key(file: str) -> str:
+    """Read a key as any editor or shell saves it. On a terminal it ends with its line."""
+    try:
+        if file != "-":
+            content = Path(file).read_bytes()
+        else:
+            content = sys.stdin.buffer.readline() if sys.stdin.isatty() else sys.stdin.buffer.read()
+        key = decode_text(content).strip()
+    except (OSError, NotText) as error:
+        raise Exit(1, f"can't read the key: {error}") from error
+    if not key:
+        raise Exit(1, f"no key in {file}")
+    return key.splitlines()[0].strip() if file == "-" else key
+
+
+def _choose_backup(text: str) -> dict[str, object]:
+    """Return the request's fields for an ID, `latest`, or a local date with or without a time."""
+    for form, span in _DATE_FORMS.items():
+        try:
+            moment = list(time.strptime(text.replace("T", " "), form))
+        except ValueError:
+            continue
+        moment[span] += 1  # mktime carries it over
+        return {"until_s": int(time.mktime(tuple(moment)))}  # type: ignore[arg-type]
+    return {"backup": "" if text.lower() == "latest" else text}
 
 
 def _require_features(context: Context, flags: Flags, target: str) -> None:
@@ -64,13 +95,18 @@ def _require_features(context: Context, flags: Flags, target: str) -> None:
             client.require(feature, f"--{name}")
     if target.startswith("/") or flags.text("as").startswith(("/", ".", "~")):
         client.require(BACKUP_CHOICES, "restoring a path")
+    if "until_s" in _choose_backup(flags.text("backup")):
+        client.require(BACKUP_FILES, "--backup with a date")
+    if flags.given("exclude") and any(map(_is_pattern, flags.items("exclude"))):
+        client.require(BACKUP_FILES, "patterns in --exclude")
     if flags.text("as").endswith("/"):
         client.require(BACKUP_FILES, "restoring into a folder")
 
 
 def _run_job(context: Context, flags: Flags, kind: str, **request: object) -> Any:
     """Run a job and print its messages; return its listing, if it has one."""
-    body = {"settings": _read_settings(context, flags), "backup": flags.text("backup"), **request}
+    body = {"settings": _read_settings(context, flags), **request}
+    body |= _choose_backup(flags.text("backup"))
     _require_features(context, flags, str(request.get("target", "")))
     answer = context.client.post_raw(f"/backups/{kind}", body={**body, "progress": True})
     listing, shown, is_terminal = None, 0, sys.stderr.isatty()
@@ -88,7 +124,7 @@ def _run_job(context: Context, flags: Flags, kind: str, **request: object) -> An
         elif "data" in message:
             sys.stdout.buffer.write(binascii.a2b_base64(message["data"]))
         elif "listing" in message:
-            listing = message["listing"]
+            listing = listing + message["listing"] if listing else message["listing"]
         elif error := message["outcome"]["error"]:
             raise SampanError(f"Error: {error}", hint=message["outcome"]["hint"])
         else:
@@ -117,6 +153,28 @@ def run_backup_test(context: Context, flags: Flags, _names: list[str]) -> None:
     _run_job(context, flags, "test")
 
 
+def _format_date(moment: str) -> str:
+    """Format an engine's time as a local one that `--backup` takes."""
+    return time.strftime("%Y-%m-%d %H:%M", time.localtime(parse_seconds(moment)))
+
+
+def run_backup_files(context: Context, flags: Flags, names: list[str]) -> None:
+    context.client.require(BACKUP_FILES, "backup files")
+    target = _complete_name("".join(names))
+    listing = _run_job(context, flags, "files", target=target, recursive=flags.on("recursive"))
+    if flags.on("json"):
+        context.say(encode(listing))
+        return
+    rows = [["NAME", "SIZE", "CHANGED" if target else "USED BY"]]
+    for row in listing:
+        name = row["Name"] if row["Name"].isprintable() else repr(row["Name"])
+        size = "" if row["Size"] is None else format_size(row["Size"])
+        rows.append(
+            [name, size, _format_date(row["Changed"]) if target else ", ".join(row["Users"])]
+        )
+    context.out(align(rows))
+
+
 def run_backup_ls(context: Context, flags: Flags, _names: list[str]) -> None:
     listing = _run_job(context, flags, "list")
     if flags.on("json"):
@@ -125,7 +183,7 @@ def run_backup_ls(context: Context, flags: Flags, _names: list[str]) -> None:
     rows = [["BACKUP", "CREATED", "ENGINE", "VOLUMES", "CONTAINERS", "SIZE", "STATUS", "TEST"]]
     rows += [
         [
-            *(one["ID"], format_age(parse_seconds(one["Created"])), one["Engine"]),
+            *(one["ID"], _format_date(one["Created"]), one["Engine"]),
             *(str(one["Volumes"]), str(one["Containers"]), format_size(one["Size"])),
             *("incomplete" if one["Problems"] else "complete", one["Test"]),
         ]
@@ -162,31 +220,41 @@ def run_restore(context: Context, flags: Flags, names: list[str]) -> None:
 
 _KEY = Flag("--key-file string", "File with the key of an existing repository (- for STDIN)")
 _FROM = (Flag("--from string", "Repository, if not that of this engine's backups"), _KEY)
-_WHICH = Flag("--backup string", "ID of the backup, if not the last")
+_WHICH = Flag("--backup string", "ID, date (2026-12-22) or latest")
 
 BACKUP = Command(
     run_backup,
-    "[OPTIONS] | ls | test",
+    "[OPTIONS] | ls | files | test",
     flags=(
         Flag("--to string", "Repository: a folder, sftp:USER@HOST:PATH or s3:HOST/BUCKET"),
         _KEY,
         Flag("--schedule string", "Cron's five fields, or off", shown='"0 3 * * *"'),
         Flag("--timezone string", "Time zone of the schedule", shown="UTC"),
-        Flag("--keep string", "Backups to keep", shown="last=5,daily=7,weekly=4,monthly=6"),
+        Flag("--keep string", "Backups to keep, or all", shown="last=5,daily=7,weekly=4,monthly=6"),
         Flag("--max-pause string", "Longest pause of a project", shown="10m"),
         Flag("--max-dump string", "Longest time of a database's dump", shown="1h"),
         Flag("--include stringArray", "Save this file or folder, whatever its size"),
-        Flag("--exclude stringArray", "Leave out this file, folder or volume"),
+        Flag("--exclude stringArray", "Leave out this file, folder, volume or pattern"),
         Flag("--dry-run", "List what would be saved and what not, and change nothing"),
         Flag("--webhook string", "URL that is told of failed and missed backups"),
     ),
     most=0,
 )
 LS = Command(run_backup_ls, "[OPTIONS]", flags=(*_FROM, Flag("--json", "Print JSON")))
+FILES = Command(
+    run_backup_files,
+    "[OPTIONS] [VOLUME[:FILE]|CONTAINER:PATH|PATH]",
+    flags=(
+        *_FROM,
+        _WHICH,
+        Flag("-r, --recursive", "List the files in all subfolders too"),
+        Flag("--json", "Print JSON"),
+    ),
+)
 TEST = Command(run_backup_test, "[OPTIONS]", flags=(*_FROM, _WHICH))
 RESTORE = Command(
     run_restore,
-    "[OPTIONS] [VOLUME[:FILE]|PATH]",
+    "[OPTIONS] [VOLUME[:FILE]|CONTAINER:PATH|PATH]",
     flags=(
         *_FROM,
         _WHICH,

@@ -1,5 +1,6 @@
 """Tell where the engine's data is, and how well the backups cover it, without calling restic."""
 
+import shlex
 from collections.abc import Callable
 
 from msgspec import Struct
@@ -10,6 +11,7 @@ from sampan.engine.backups.sources import (
     EXCLUDED,
     DataUser,
     EngineData,
+    explain_emptied,
     explain_idle_dumps,
     list_job_mounts,
     list_sources,
@@ -21,11 +23,13 @@ from sampan.engine.definitions.model import JobDefinition
 from sampan.engine.jobs.store import JobStore
 from sampan.engine.volumes import Volumes, view
 from sampan.errors import Unavailable
+from sampan.lib.go.gotime import now_ns
 from sampan.lib.labels import BACKUP_DUMP, BACKUP_TRIAL, read_labels
 from sampan.lib.structs import Collaborator
 from sampan.wire.recorder.records import Advice
 
 _ANSWER_S = 10
+_DAY_NS = 86400 * 10**9
 
 
 class UnsavedData(Struct, frozen=True):
@@ -81,7 +85,11 @@ class BackupCoverage(Collaborator, kw_only=True):
         """Return what `status` mentions about the backups, besides the data that they lack."""
         if not (await self.results.read_settings()).repository:
             return []
-        return list(map(Advice, explain_idle_dumps(await self.locate_data())))
+        advice = list(map(Advice, explain_idle_dumps(await self.locate_data())))
+        for name, backup in self.results.state.emptied.items():
+            text = f"{explain_emptied(name, backup)}. If it may be empty, say so"
+            advice.append(Advice(text, shlex.join(["sampan", "backup", "--include", name])))
+        return advice
 
     async def describe(self) -> BackupStatus:
         """Return the status. This looks at each bind mount's source, but walks no tree."""
@@ -127,6 +135,8 @@ def _describe_user(container: Container) -> DataUser:
         has_run=bool(container.state.started_ns),
         is_passing=container.auto_remove or container.kind is JOB_RUN,
         is_running=container.state.running,
+        has_long_ended=container.state.status == "exited"
+        and container.state.finished_ns + _DAY_NS < now_ns(),
         has_idle_dump=bool(has_dump) and BACKUP_DUMP not in container.own_labels,
     )
 

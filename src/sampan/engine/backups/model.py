@@ -3,6 +3,7 @@
 <data-root>/backup/
     settings.json   repository, key and schedule; jobs write it
     state.json      the next due time and the past results; the daemon writes it
+    places.json     the disks and sizes that the saved places had; jobs write it
     new-key         a key that wasn't shown yet
     cache/          restic's
     replaced/       files that a restore has put aside
@@ -19,10 +20,10 @@ from msgspec import Struct
 from sampan.lib.atomicfile import write_atomic
 
 Stored = TypeVar("Stored")
-JobKind = Literal["save", "restore", "test", "list", "dump", "plan", "recall", "clean"]
+JobKind = Literal["save", "restore", "test", "list", "files", "dump", "plan", "recall", "clean"]
 RunResult = Literal["complete", "incomplete", "passed", "failed", "missed", "cancelled"]
 
-BESIDE_OTHERS = ("list", "dump", "plan", "recall")  # the jobs that change nothing
+BESIDE_OTHERS = ("list", "files", "dump", "plan", "recall")  # the jobs that change nothing
 
 # Files and folders below the data root that every backup saves. A restore of the whole engine
 # writes those that are missing before any container starts, and ends with the event `restore` or
@@ -71,6 +72,8 @@ class BackupRequest(Struct, frozen=True, kw_only=True):
     progress: bool = False
     unguarded: bool = False
     swarm: bool = False
+    recursive: bool = False
+    until_s: int = 0  # chooses the last backup that was made before this time
 
 
 class PauseRequest(Struct, frozen=True):
@@ -96,6 +99,7 @@ class JobOutcome(Struct, frozen=True, kw_only=True):
     is_complete: bool = False
     saved: list[str] = []
     unsaved: dict[str, str] = {}
+    emptied: dict[str, str] = {}  # by volume or path, the last backup with its content
     last_good: "BackupRun | None" = None
 
 
@@ -125,6 +129,7 @@ class BackupState(Struct, kw_only=True):
     last_good: BackupRun | None = None
     saved: list[str] = []
     unsaved: dict[str, str] = {}
+    emptied: dict[str, str] = {}
     is_recalled: bool = False
 
     @property

@@ -69,7 +69,9 @@ class BackupResults(ContainerVerb, kw_only=True):
         else:
             state.failure = error
             if backup:
-                state.saved, state.unsaved = outcome.saved, outcome.unsaved
+                state.saved = outcome.saved
+                state.unsaved = outcome.unsaved
+                state.emptied = outcome.emptied
             if not outcome.is_complete:
                 await self.add(kind, "incomplete" if backup else "failed", backup, error)
                 return

@@ -13,6 +13,7 @@ from pathlib import Path
 from msgspec import Struct
 
 from sampan.engine.backups.model import BackupSettings, ServerSetup
+from sampan.engine.backups.patterns import is_pattern, narrow_pattern
 from sampan.engine.backups.project_files import (
     ProjectFileFinder,
     find_link_out,
@@ -32,13 +33,16 @@ PROJECT = f"{COMPOSE}project"
 KERNEL_TREES = ("/proc", "/sys", "/dev")
 OF_SYSTEM = "part of the system"
 EXCLUDED = "excluded"
+MISSING = "doesn't exist"
 ELSEWHERE = "a Compose file that isn't on this machine"
 
 # docs/backup.md describes this rule: first trees, then paths whose entries may well be data.
 _SYSTEM = re.compile(
     r"/(proc|sys|dev|boot|run(?!/media)|(usr/)?(s?bin|lib(32|64)?)|usr/share/zoneinfo|etc/ssl/certs"
-    r"|tmp/\.X11-unix|var/log/journal|var/lib/(docker|containerd|dbus))(/.*)?"
-    r"|/(usr|tmp|var(/lib|/log|/tmp)?|etc|.*\.sock"
+    r"|tmp/\.X11-unix|var/log/journal|var/lib/(containerd|dbus)"
+    r"|var/lib/docker/(btrfs|buildkit|containerd|containers|engine-id|image|network|overlay2"
+    r"|plugins|rootfs|runtimes|swarm|tmp|trust|vfs|zfs))(/.*)?"
+    r"|/(usr|tmp|var(/lib(/docker(/volumes)?)?|/log|/tmp)?|etc|.*\.sock"
     r"|etc/(localtime|timezone|passwd|group|hosts|hostname|resolv\.conf|machine-id|os-release))?"
 )
 
@@ -56,6 +60,7 @@ class DataUser(Struct, frozen=True):
     is_passing: bool = False
     is_running: bool = False
     has_idle_dump: bool = False
+    has_long_ended: bool = False
 
     @property
     def title(self) -> str:
@@ -76,7 +81,8 @@ class DataSource(Struct, kw_only=True):
     """A volume's folder, or a path of the host that mounts and projects reach by its `names`.
 
     `lack` says why it can't be saved, and `left_out` why it needn't be. `is_expected` is false if
-    its size may surprise the owner. The paths in `excluded` lie inside it.
+    its size may surprise the owner. The paths in `excluded` lie inside it, and so do those that
+    its `patterns` match.
     """
 
     path: str
@@ -89,6 +95,7 @@ class DataSource(Struct, kw_only=True):
     left_out: str = ""
     lack: str = ""
     excluded: list[str] = []
+    patterns: list[str] = []
 
     @property
     def name(self) -> str:
@@ -143,6 +150,11 @@ def explain_idle_dumps(engine: EngineData) -> list[str]:
         for user in engine.users
         if user.has_idle_dump and user.is_running
     ]
+
+
+def explain_emptied(name: str, backup: str) -> str:
+    title = name if name.startswith("/") else f"volume {name}"
+    return f"{title} was emptied; backup {backup} has its content, and stays"
 
 
 def list_job_mounts(job: JobDefinition) -> list[ResolvedMount]:
@@ -226,7 +238,7 @@ class _SourceFinder:
             found.append(source)
             if not is_within(place := mount.Destination, excluded):
                 source.is_wanted |= is_saved or mount.Type == "volume"
-                source.is_needed |= user.has_run and not user.is_passing
+                source.is_needed |= user.has_run and not (user.is_passing or user.has_long_ended)
             ends = (path.removeprefix(place) for path in excluded if is_within(path, [place]))
             self._labelled |= {source.path + end for end in ends}
         if is_saved and folder != "/":
@@ -260,7 +272,10 @@ class _SourceFinder:
 
     def finish(self) -> list[DataSource]:
         include = [os.path.realpath(one) for one in self._settings.include]
-        exclude = [os.path.realpath(one) for one in self._settings.exclude if one[0] == "/"]
+        exclude = [os.path.realpath(name) for name in self._settings.exclude if name[0] == "/"]
+        names = [name for name in self._settings.exclude if name[0] != "/"]
+        patterns = list(filter(is_pattern, exclude + names))
+        exclude = [path for path in exclude if not is_pattern(path)]
         if (repository := self._settings.repository).startswith("/"):
             parts = ("config", "data", "index", "keys", "locks", "snapshots")
             exclude += [os.path.realpath(f"{repository}/{part}") for part in parts]
@@ -280,18 +295,27 @@ class _SourceFinder:
         wanted = [one.path for one in sources if one.is_wanted]
         labelled = [one for one in self._labelled if not any(is_within(p, [one]) for p in wanted)]
         for source in sources:
-            # An exclusion above the data root says nothing about the volumes.
-            own = [one for one in exclude if not source.volume or is_within(one, [self._root])]
-            if not source.left_out and (not source.is_wanted or is_within(source.path, own)):
-                source.left_out = EXCLUDED
-            source.excluded = sorted({p for p in own + labelled if is_within(p, [source.path])})
-            if not (source.left_out or os.path.exists(source.path)):
-                source.lack = "it doesn't exist"
-                source.left_out = "" if source.is_needed else "doesn't exist"
-            if (text := os.fsencode(source.path).decode(errors="backslashreplace")) != source.path:
-                source.path, source.excluded = text, []  # our records are JSON
-                source.lack = "its path isn't UTF-8: rename the folder"
-        return sorted(sources, key=lambda one: (not one.volume, one.name))
+            self._exclude(source, exclude + patterns, labelled)
+            _check_path(source)
+        return sorted(sources, key=lambda source: (not source.volume, source.name))
+
+    def _exclude(self, source: DataSource, excluded: list[str], labelled: list[str]) -> None:
+        """Note what the settings' paths and patterns, and the labels' paths, leave out."""
+        if source.volume:  # an exclusion above the data root says nothing about the volumes
+            excluded = [
+                name for name in excluded if name[0] != "/" or is_within(name, [self._root])
+            ]
+        paths = [name for name in excluded if not is_pattern(name)]
+        patterns: set[str] = set()
+        for pattern in filter(is_pattern, excluded):
+            patterns |= narrow_pattern(pattern, source.path)
+        is_excluded = not source.is_wanted or is_within(source.path, paths) or "" in patterns
+        if is_excluded and not source.left_out:
+            source.left_out = EXCLUDED
+        source.excluded = sorted(
+            {path for path in paths + labelled if is_within(path, [source.path])}
+        )
+        source.patterns = sorted(patterns - {""})
 
     def _split(self, source: DataSource) -> Iterator[DataSource]:
         """Yield the entries of a folder that aren't sources yet."""
@@ -300,3 +324,16 @@ class _SourceFinder:
                 part = self.add_path(str(entry), is_wanted=True)
                 part.users = source.users
                 yield part
+
+
+def _check_path(source: DataSource) -> None:
+    """Note the lack of a source that doesn't exist, or whose path can't be stored."""
+    if not (source.left_out or os.path.exists(source.path)):
+        users = ", ".join(sorted(source.users))
+        source.lack = "it doesn't exist" + (f": make it, or remove {users}" if users else "")
+        source.left_out = "" if source.is_needed else MISSING
+    text = os.fsencode(source.path).decode(errors="backslashreplace")
+    if text != source.path:
+        source.path = text  # our records are JSON
+        source.excluded = []
+        source.lack = "its path isn't UTF-8: rename the folder"

@@ -12,7 +12,7 @@ from sampan.server import streams
 from sampan.server.call import JSON, EngineCall
 from sampan.server.routes import EngineRoute, answer
 
-_ASKED: tuple[JobKind, ...] = ("save", "restore", "test", "list", "dump", "plan")
+_ASKED: tuple[JobKind, ...] = ("save", "restore", "test", "list", "files", "dump", "plan")
 
 
 def make_backup_routes(

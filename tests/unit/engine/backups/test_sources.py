@@ -115,5 +115,7 @@ def test_a_repository_among_the_data_excludes_only_its_own_files(judge, tmp_path
 
 
 def test_a_missing_path_is_lacking_only_if_it_was_in_use(judge, tmp_path):
-    assert judge(use("ran", tmp_path / "gone")) == {"gone": "it doesn't exist"}
+    assert judge(use("ran", tmp_path / "gone")) == {
+        "gone": "it doesn't exist: make it, or remove ran"
+    }
     assert judge(use("new", tmp_path / "gone", has_run=False)) == {"gone": "doesn't exist"}

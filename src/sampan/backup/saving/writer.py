@@ -1,19 +1,13 @@
 """Make a backup: dumps, files, images, the index; then remove what the retention rules let go.
 
-All files are first read while the containers run. A group's trees that changed meanwhile are read
-again with their writers paused, which takes only the changed files. Where the file system has
-reflinks, the trees are cloned instead, and the group runs again while restic reads the clones. The
-definitions of a group's containers are taken in the same pause, so an update can't come between.
+The definitions of a group's containers are taken in the pause of its files (reading.py), so an
+update can't come between.
 
 Each call of restic takes half a second and more, to derive the key: none is made in vain.
 """
 
-import hashlib
-import os
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from contextlib import contextmanager
-from functools import partial
-from pathlib import Path
 
 import msgspec
 from msgspec.structs import replace
@@ -21,44 +15,61 @@ from msgspec.structs import replace
 from sampan.backup import retention
 from sampan.backup.dumps import read_dump
 from sampan.backup.groups import plan_index, warn_of_gaps
-from sampan.backup.model import SavedGroup, SavedTree
+from sampan.backup.model import SavedGroup
 from sampan.backup.output import send
-from sampan.backup.parents import hold_folder
-from sampan.backup.pausing import pause_writers
-from sampan.backup.restic import ResticSnapshot, Watch
-from sampan.backup.scanning import rescan
-from sampan.backup.session import INDEX, BackupSession, explain, locate_data
+from sampan.backup.restic import ResticSnapshot
+from sampan.backup.saving.changes import FirstScan
+from sampan.backup.saving.losses import KnownPlaces
+from sampan.backup.saving.pausing import WriterPause, pause_writers
+from sampan.backup.saving.reading import TreeReader, hash_text
+from sampan.backup.session import INDEX, BackupSession, locate_data
 from sampan.engine.backups.model import JobOutcome
-from sampan.engine.backups.sources import list_sources
-from sampan.errors import SampanError
+from sampan.engine.backups.sources import DataUser, explain_emptied, list_sources
 from sampan.lib.labels import BACKUP, BACKUP_DUMP, read_labels
 from sampan.lib.units import human_size
-from sampan.linux.mounts import list_mounts_below
-from sampan.store.trees.tree_copy import TreeCopy
-from sampan.volumes.folders import can_clone, remove_folder
 
 
 class BackupWriter:
-    """One backup; `snapshots` are those that the repository has before it."""
+    """One backup; `snapshots` are those that the repository has before it.
 
-    def __init__(self, session: BackupSession, snapshots: list[ResticSnapshot]) -> None:
-        self._session, self._restic, self._steps = session, session.restic, session.steps
+    The user has `settled` the places that the command includes: see losses.py.
+    """
+
+    def __init__(
+        self, session: BackupSession, snapshots: list[ResticSnapshot], settled: Collection[str]
+    ) -> None:
+        self._session = session
+        self._restic = session.restic
+        self._steps = session.steps
         self._own = self._select_own(snapshots)
         committed = retention.list_parts(retention.select_backups(self._own))
-        self._earlier = [one for one in self._own if one.short_id in committed]
-        self._definitions, engine = session.export(), locate_data(session.client)
+        self._earlier = [part for part in self._own if part.short_id in committed]
+        self._definitions = session.export()
         self._containers = {
-            one.Name: one
-            for one in self._definitions.Containers
-            if read_labels(one.Request.Labels).get(BACKUP) != "false"
+            container.Name: container
+            for container in self._definitions.Containers
+            if read_labels(container.Request.Labels).get(BACKUP) != "false"
         }
+        engine = locate_data(session.client)
         self._sources = list_sources(engine, session.settings)
-        self._index = plan_index(engine, self._sources)
+        self._places = KnownPlaces(session.work.parent, self._sources, settled)
+        first = FirstScan()
+        self._index = plan_index(engine, self._sources, first.note)
         warn_of_gaps(session.client, engine, self._sources, self._index.trees)
-        mounts = (mount for user in engine.users for mount in user.mounts if mount.RW)
-        self._written = {tree.path for one in mounts if (tree := self._index.find_tree(one.Source))}
+        running = [user for user in engine.users if user.is_running]
+        self._reader = TreeReader(
+            session,
+            first,
+            self._pause,
+            written=self._find_written(engine.users),
+            running=self._find_written(running),
+        )
         self._paused: set[str] = set()  # the groups whose definitions are of their files' moment
-        self._parts: set[str] = set()  # the snapshots of files
+
+    def _find_written(self, users: list[DataUser]) -> set[str]:
+        """Return the paths of the trees that the users can write to."""
+        sources = {mount.Source for user in users for mount in user.mounts if mount.RW}
+        return {tree.path for tree in map(self._index.find_tree, sources) if tree}
 
     def _select_own(self, snapshots: list[ResticSnapshot]) -> list[ResticSnapshot]:
         host = self._restic.host
@@ -71,7 +82,8 @@ class BackupWriter:
         dumps = {name: one[BACKUP_DUMP] for name, one in labels.items() if one.get(BACKUP_DUMP)}
         dumps = {name: label for name, label in dumps.items() if self._containers[name].Running}
         known = {one.facts.get("image", ""): one.short_id for one in self._earlier}
-        self._steps.total = len(dumps) + 2 + len(self._list_images().keys() - known.keys())
+        self._steps.total = len(dumps) + 1 + len(self._list_images().keys() - known.keys())
+        self._steps.total += session.settings.keep != retention.KEEP_ALL
         self._restic.unlock()
         for name, label in dumps.items():
             with session.attempt(f"the dump of {name}"):
@@ -83,8 +95,10 @@ class BackupWriter:
                 index.tags[image] = found.RepoTags if (found := session.find_image(image)) else []
         outcome = self._check()
         outcome = replace(outcome, backup=self._commit(), is_complete=not session.problems)
-        with session.attempt("removing old backups"):
-            self._forget()
+        self._places.store(index.trees, outcome.backup, [*outcome.unsaved, *outcome.emptied])
+        if session.settings.keep != retention.KEEP_ALL:
+            with session.attempt("removing old backups"):
+                self._forget()
         return outcome
 
     def _save_dump(self, name: str, label: str) -> None:
@@ -122,88 +136,17 @@ class BackupWriter:
         index = self._index
         size = human_size(sum(tree.size_bytes for tree in index.trees))
         self._steps.begin(f"Saving {size} of files")
-        cloned = [tree for group in index.groups for tree in self._clone(group)]
-        parents = [one.id for one in self._earlier if one.facts["sampan"] == "files"]
-        options = ["--tag=sampan=files", *(f"--parent={one}" for one in parents[-1:])]
-        options += ["--ignore-inode"] if cloned else []  # clones have new ones each time
-        doubted = self._read(index.trees, options)
-        options = ["--tag=sampan=moment", *(f"--parent={one}" for one in self._parts)]
-        for group in index.groups:
-            written = [one for one in group.trees if one.path in self._written]
-            written = [one for one in written if one not in cloned]
-            others = [one for one in group.trees if one not in written]
-            if trees := written + [one for one in others if rescan(one) or one in doubted]:
-                try:
-                    with self._pause(group) as watch:
-                        self._read_again(trees, doubted + others, options, watch)
-                except (SampanError, OSError) as error:
-                    for tree in trees:
-                        tree.flaw = explain(error)
-            group.trees = [tree for tree in group.trees if tree.entries and tree.snapshot]
-
-    def _read_again(
-        self, trees: list[SavedTree], due: list[SavedTree], options: list[str], watch: Watch
-    ) -> None:
-        """Read the trees that have changed or are `due`, while nobody writes to them."""
-        changed = [tree for tree in trees if rescan(tree, watch) or tree in due]
-        for tree in self._read(changed, options, watch):
-            saved = tree.entries
-            if not rescan(tree, watch):  # else a process of the host writes to it
-                tree.flaw = f"restic has saved {saved} of its {tree.entries} files and folders"
-            tree.entries = saved
-
-    def _read(
-        self, trees: list[SavedTree], options: list[str], watch: Watch = lambda: None
-    ) -> list[SavedTree]:
-        """Make a snapshot of the trees, and return those of which restic counts other entries than
-        the last scan did, although it tells no error.
-        """
-        trees = [tree for tree in trees if tree.entries and os.path.lexists(tree.stored)]
-        if not trees:
-            return []
-        excluded = [path for tree in trees for path in tree.list_excluded(tree.stored)]
-        show = partial(self._steps.show, total_bytes=sum(tree.size_bytes for tree in trees))
-        paths, doubted = [tree.stored for tree in trees], []
-        reading = self._restic.save_paths(paths, excluded, options, watch, show)
-        self._parts.add(reading.snapshot)
-        for tree in trees:
-            tree.snapshot, tree.flaw = reading.snapshot, reading.errors.get(tree.stored, "")
-            if reading.entries[tree.stored] != tree.entries and not tree.flaw:
-                doubted.append(tree)
-                tree.entries = reading.entries[tree.stored]
-        return doubted
-
-    def _clone(self, group: SavedGroup) -> list[SavedTree]:
-        """Replace all trees that are written to by clones, if that is possible; return them."""
-        work = self._session.work
-        written = [one for one in group.trees if one.path in self._written]
-        if not written or not all(_can_clone(tree, work) for tree in written):
-            return []
-        clones = [work / _hash(tree.path) for tree in written]
-        try:
-            with self._pause(group) as watch:
-                for tree, clone in zip(written, clones, strict=True):
-                    clone.mkdir()
-                    with hold_folder(Path(tree.path)) as held:
-                        TreeCopy(held, clone, lambda _: watch()).run()
-        except (SampanError, OSError) as error:
-            send(warning=f"Warning: {group.name} is read without a clone: {explain(error)}")
-            for clone in clones:
-                remove_folder(clone)
-            return []
-        for tree, clone in zip(written, clones, strict=True):
-            tree.stored = os.path.realpath(clone)
-            rescan(tree)
-        return written
+        parents = [part.id for part in self._earlier if part.facts["sampan"] == "files"]
+        self._reader.save(index.groups, "".join(parents[-1:]))
 
     @contextmanager
-    def _pause(self, group: SavedGroup) -> Iterator[Watch]:
+    def _pause(self, group: SavedGroup) -> Iterator[WriterPause]:
         """Pause the group's writers; in its first pause, take its containers' definitions anew."""
         names = [name for name in group.members if name in self._containers]
-        with pause_writers(self._session, self._index, group) as watch:
+        with pause_writers(self._session, self._index, group) as pause:
             is_due = names and group.name not in self._paused
             found = self._session.export(names).Containers if is_due else None
-            yield watch
+            yield pause
         self._paused.add(group.name)
         if found is not None:
             others = {name: one for name, one in self._containers.items() if name not in names}
@@ -212,12 +155,16 @@ class BackupWriter:
     def _check(self) -> JobOutcome:
         """Compare the saved trees with the engine's data, and note what is lacking as problems."""
         index, problems = self._index, self._session.problems
+        lost = self._note_losses()
         problems |= {tree.title: tree.flaw for tree in index.trees if tree.flaw}
         planned = {one.name: one.lack for one in self._sources if not one.left_out}
         mounted = {mount.Source for one in self._containers.values() for mount in one.Mounts}
         engine, saved, unsaved = locate_data(self._session.client), [], {}
         for source in list_sources(engine, self._session.settings):
             tree = index.find_tree(source.path)
+            if source.name in lost and not tree:
+                unsaved[source.name] = problems[source.title] = lost[source.name]
+                continue
             if source.left_out or not (source.name in planned or source.names & mounted):
                 continue
             if source.lack or not tree:
@@ -235,23 +182,40 @@ class BackupWriter:
             Volumes=[one for one in self._definitions.Volumes if one.Name in present],
             Containers=list(self._containers.values()),
         )
-        return JobOutcome(saved=saved, unsaved=unsaved)
+        return JobOutcome(saved=saved, unsaved=unsaved, emptied=index.emptied)
+
+    def _note_losses(self) -> dict[str, str]:
+        """Note the places that were emptied. Give those that have lost a disk a flaw, and return
+        the reasons by their names.
+        """
+        index = self._index
+        lost = self._places.find_lost()
+        for source in self._sources:
+            if source.name in lost and (tree := index.find_tree(source.path)):
+                tree.flaw = tree.flaw or lost[source.name]
+        backups = {backup.short_id for backup in self._own}
+        for name, backup in self._places.find_emptied(index.trees, backups).items():
+            if name not in lost:
+                index.emptied[name] = backup
+                send(warning=f"Warning: {explain_emptied(name, backup)}")
+        return lost
 
     def _commit(self) -> str:
         """Save the index, and return the backup's id."""
         index, problems = self._index, self._session.problems
         index.problems = problems
         index.settings = replace(self._session.settings, repository="", key="", environment={})
+        emptied = [f"emptied {name}" for name in index.emptied]
         serials = (int(one.facts.get("serial", 0)) for one in self._own)
         facts = {
             "sampan": "index",
             "serial": max(serials, default=0) + 1,
-            "parts": "+".join({*self._parts, *index.images.values(), *index.dumps.values()}),
+            "parts": "+".join({*self._reader.parts, *index.images.values(), *index.dumps.values()}),
             "volumes": sum(bool(tree.volume) for tree in index.trees),
             "containers": len(self._containers),
             "size": (size_bytes := sum(tree.size_bytes for tree in index.trees)),
             "problems": len(problems),
-            "lacks": "+".join(_hash(subject)[:8] for subject in problems),
+            "lacks": "+".join(hash_text(subject)[:8] for subject in [*problems, *emptied]),
         }
         tags = [f"{name}={value}" for name, value in facts.items()]
         name = self._restic.save_stream(INDEX, [msgspec.json.encode(index)], tags).snapshot
@@ -268,16 +232,3 @@ class BackupWriter:
         if expired := retention.list_expired(own, self._session.settings.keep):
             self._restic.unlock()
             self._restic.run("forget", "--prune", *(one.id for one in expired))
-
-
-def _can_clone(tree: SavedTree, work: Path) -> bool:
-    is_plain = not tree.excluded and not set(list_mounts_below(Path(tree.path))) - {tree.path}
-    try:
-        with hold_folder(Path(tree.path)) as held:
-            return is_plain and can_clone(held, work)
-    except OSError:  # it is a file, or no longer what it was
-        return False
-
-
-def _hash(text: str) -> str:
-    return hashlib.sha256(text.encode()).hexdigest()[:16]

@@ -10,37 +10,48 @@ from contextlib import closing, contextmanager, suppress
 from pathlib import Path
 
 import msgspec
+from msgspec import Struct
 
 from sampan.backup.model import BackupIndex, SavedGroup
 from sampan.backup.output import send
-from sampan.backup.restic import Watch
 from sampan.backup.session import BackupSession
 from sampan.engine.backups.model import PauseRequest
 from sampan.errors import Unavailable
 from sampan.lib.go.goduration import parse_duration_ns
 
 
+class WriterPause(Struct, frozen=True):
+    """A pause that has begun. `limit` is the setting `max_pause`."""
+
+    has_writers: bool
+    limit: str
+    end_s: float
+
+    def watch(self) -> None:
+        """Raise Unavailable if the time is up."""
+        if self.has_writers and time.monotonic() > self.end_s:
+            raise Unavailable(f"it wasn't read within a pause of {self.limit} (--max-pause)")
+
+
 @contextmanager
-def pause_writers(session: BackupSession, index: BackupIndex, group: SavedGroup) -> Iterator[Watch]:
-    """Yield a function that raises Unavailable when the time is up; raise so for a broken pause."""
-    limit, paths = session.settings.max_pause, [tree.path for tree in group.trees]
-    names = [
-        name for name, path in index.aliases.items() if any(t.holds(path) for t in group.trees)
-    ]
+def pause_writers(
+    session: BackupSession, index: BackupIndex, group: SavedGroup
+) -> Iterator[WriterPause]:
+    """Pause the group's writers. Raises Unavailable if the pause was too long or broken."""
+    limit = session.settings.max_pause
+    paths = [tree.path for tree in group.trees]
+    names = [name for name in index.aliases if index.find_tree(name) in group.trees]
     request = PauseRequest(secrets.token_hex(8), paths + names, parse_duration_ns(limit) / 1e9)
     held = session.client.post_raw("/backups/pause", body=msgspec.to_builtins(request))
     answer = held.chunks()  # which closes the request when it is dropped
     with closing(held):
-        pids, began = msgspec.json.decode(next(answer), type=list[int]), time.monotonic()
-
-        def watch() -> None:
-            if pids and time.monotonic() - began > request.limit_s:
-                raise Unavailable(f"it wasn't read within a pause of {limit} (--max-pause)")
-
+        pids = msgspec.json.decode(next(answer), type=list[int])
+        began = time.monotonic()
+        pause = WriterPause(bool(pids), limit, began + request.limit_s)
         touch_mapped_files(pids, paths)
-        yield watch
+        yield pause
         touch_mapped_files(pids, paths)
-        watch()
+        pause.watch()
         if broken := session.client.get(f"/backups/pause/{request.name}"):
             raise Unavailable(broken)
     if pids:

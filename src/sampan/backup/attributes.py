@@ -1,0 +1,32 @@
+"""Read and write an entry's owner, mode, times and extended attributes."""
+
+import errno
+import os
+import stat
+from contextlib import suppress
+from pathlib import Path
+
+
+def read_attributes(path: Path) -> dict[str, bytes]:
+    """Return an entry's extended attributes."""
+    try:
+        keys = os.listxattr(path, follow_symlinks=False)
+        return {key: os.getxattr(path, key, follow_symlinks=False) for key in keys}
+    except OSError as error:
+        if error.errno not in {errno.ENOTSUP, errno.ENODATA}:
+            raise
+        return {}
+
+
+def write_attributes(path: Path, facts: os.stat_result, attributes: dict[str, bytes]) -> None:
+    """Give an entry an owner, mode, extended attributes and times, without following a link."""
+    os.chown(path, facts.st_uid, facts.st_gid, follow_symlinks=False)
+    with suppress(OSError):  # as restic treats those that a file system refuses
+        for key in read_attributes(path).keys() - attributes.keys():
+            os.removexattr(path, key, follow_symlinks=False)
+    for key, value in attributes.items():
+        with suppress(OSError):
+            os.setxattr(path, key, value, follow_symlinks=False)
+    if not stat.S_ISLNK(facts.st_mode):
+        path.chmod(stat.S_IMODE(facts.st_mode))
+    os.utime(path, ns=(facts.st_atime_ns, facts.st_mtime_ns), follow_symlinks=False)

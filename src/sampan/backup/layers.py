@@ -1,0 +1,115 @@
+"""Read a tree that lies in two snapshots: restic's first reading, and the changes since."""
+
+import json
+import os
+from pathlib import Path
+
+from msgspec.structs import replace
+
+from sampan.backup.attributes import read_attributes, write_attributes
+from sampan.backup.model import CHANGED_FILES, CHANGED_NAMES, SavedChanges, SavedTree
+from sampan.backup.restic import Restic, ResticFile, Watch
+from sampan.store.removal import remove_tree
+
+FolderNames = dict[str, set[str]]  # by the end of a folder's path; a subfolder's name ends in "/"
+
+
+def restore_trees(restic: Restic, trees: list[SavedTree], target: Path, watch: Watch) -> None:
+    """Restore trees of the same `snapshot`, each below the new `target` with its whole path."""
+    first, _, second = trees[0].snapshot.partition("+")
+    restic.restore(first, [tree.stored for tree in trees], target, watch)
+    if not second:
+        return
+    paths = []
+    roots = {}
+    for tree in trees:
+        assert tree.changes is not None
+        paths += [_locate_changed(tree.changes, tree), f"{tree.changes.stored}/{CHANGED_NAMES}"]
+        roots[tree.changes.root] = tree.changes.stored
+    beside = target.with_name(f"{target.name}-changes")
+    restic.restore(second, paths, beside, watch)
+    for root, stored in roots.items():
+        names = _parse_names(Path(f"{beside}{stored}", CHANGED_NAMES).read_bytes())
+        _remove_deleted(Path(f"{target}{root}"), names)
+        _move_changed(Path(f"{beside}{stored}", CHANGED_FILES), Path(f"{target}{root}"))
+
+
+def _locate_changed(changes: SavedChanges, tree: SavedTree) -> str:
+    return f"{changes.stored}/{CHANGED_FILES}{tree.stored.removeprefix(changes.root)}"
+
+
+def _parse_names(content: bytes) -> FolderNames:
+    return {end: set(names) for end, names in json.loads(content).items()}
+
+
+def _is_folder(path: Path) -> bool:
+    return not path.is_symlink() and path.is_dir()
+
+
+def _remove(path: Path) -> None:
+    if _is_folder(path):
+        remove_tree(path)
+    else:
+        path.unlink(missing_ok=True)
+
+
+def _remove_deleted(root: Path, names: FolderNames) -> None:
+    """Remove the entries that were gone or of another kind in the pause.
+
+    A folder's parents have their turn before it, so no link is left on the way to it.
+    """
+    if not _is_folder(root):
+        return
+    for end in sorted(names):
+        folder = Path(f"{root}{end}")
+        for entry in list(folder.iterdir()) if folder.is_dir() else ():
+            if entry.name + ("/" if _is_folder(entry) else "") not in names[end]:
+                _remove(entry)
+
+
+def _move_changed(changed: Path, root: Path) -> None:
+    """Move the changed entries over those of the first reading."""
+    if not os.path.lexists(changed):
+        return
+    root.parent.mkdir(0o700, parents=True, exist_ok=True)
+    pending = [(changed, root)]
+    folders = []
+    while pending:
+        new, old = pending.pop()
+        if _is_folder(new) and _is_folder(old):
+            folders.append((old, new.stat(), read_attributes(new)))
+            pending += [(entry, old / entry.name) for entry in new.iterdir()]
+        else:
+            _remove(old)
+            new.rename(old)
+    for folder, facts, attributes in reversed(folders):
+        write_attributes(folder, facts, attributes)
+
+
+def list_files(restic: Restic, tree: SavedTree, *, is_recursive: bool = False) -> list[ResticFile]:
+    """Return a tree's own entry and those in it, by the ends of their paths; nothing if the backup
+    lacks the tree.
+    """
+    first, _, second = tree.snapshot.partition("+")
+    files = {}
+    for file in restic.list_files(first, tree.stored, is_recursive=is_recursive):
+        files[file.path.removeprefix(tree.stored)] = file
+    if changes := tree.changes:
+        content = b"".join(restic.read_file(second, f"{changes.stored[1:]}/{CHANGED_NAMES}"))
+        names = _parse_names(content)
+        files = {end: file for end, file in files.items() if _has_stayed(file, changes, names)}
+        stored = _locate_changed(changes, tree)
+        for file in restic.list_files(second, stored, is_recursive=is_recursive):
+            files[file.path.removeprefix(stored)] = file
+    return [replace(file, path=end) for end, file in sorted(files.items())]
+
+
+def _has_stayed(file: ResticFile, changes: SavedChanges, names: FolderNames) -> bool:
+    end = file.path.removeprefix(changes.root)
+    mark = "/" if file.type == "dir" else ""
+    while end:
+        end, _, name = end.rpartition("/")
+        if end in names and name + mark not in names[end] and "\ufffd" not in name:
+            return False
+        mark = "/"
+    return True

@@ -1,0 +1,61 @@
+"""List a repository's backups, and what one of them has."""
+
+from sampan.backup.layers import list_files
+from sampan.backup.model import BackupIndex
+from sampan.backup.output import send
+from sampan.backup.restic import Restic, ResticSnapshot
+from sampan.backup.targets import find_target
+from sampan.engine.backups.model import BackupState
+from sampan.errors import NotFound
+
+_ROWS = 1000  # in one message
+
+
+def send_backups(backups: list[ResticSnapshot], state: BackupState) -> None:
+    rows = [
+        {
+            "ID": backup.short_id,
+            "Created": backup.time,
+            "Engine": backup.hostname,
+            "Volumes": int(backup.facts["volumes"]),
+            "Containers": int(backup.facts["containers"]),
+            "Size": int(backup.facts["size"]),
+            "Problems": int(backup.facts["problems"]),
+            "Test": state.tests.get(backup.short_id, ""),
+        }
+        for backup in reversed(backups)
+    ]
+    send(listing={"Backups": rows, "Next": state.due_ns // 10**9, "Failure": state.failure})
+
+
+def send_content(index: BackupIndex) -> None:
+    """Send a backup's volumes, paths and dumps, each by the words that `restore` takes."""
+    rows = []
+    for tree in index.trees:
+        for part in (tree, *tree.inner):
+            size_bytes = part.size_bytes if index.version > 1 else None
+            rows.append({"Name": part.volume or part.path, "Size": size_bytes, "Users": part.users})
+    rows += [
+        {"Name": f"--dump {name}", "Size": index.dump_sizes.get(name), "Users": [name]}
+        for name in index.dumps
+    ]
+    send(listing=rows)
+
+
+def send_files(restic: Restic, index: BackupIndex, target: str, *, is_recursive: bool) -> None:
+    """Send the entries in a folder of the backup, or a file's own. Raises NotFound."""
+    tree = find_target(restic, index, target).narrow()
+    files = list_files(restic, tree, is_recursive=is_recursive)
+    if not files:
+        raise NotFound(f"the backup doesn't have {target}")
+    rows = [
+        {
+            "Name": (file.path[1:] or tree.path.rpartition("/")[2]) + "/" * (file.type == "dir"),
+            "Size": file.size if file.type == "file" else None,
+            "Changed": file.mtime,
+        }
+        for file in files
+        if file.path or file.type != "dir"
+    ]
+    for start in range(0, len(rows) or 1, _ROWS):
+        send(listing=rows[start : start + _ROWS])

@@ -1,0 +1,107 @@
+"""Notice data that has vanished since an earlier backup.
+
+A place that has lost a file system is a lack. One that was merely emptied may be a cache: the
+backup is complete, but the last one with the content stays. Either lasts until the data is back,
+or until `--include` or `--exclude` names the place. The backups' places.json has what is known.
+"""
+
+import os
+from collections.abc import Collection, Sequence
+from pathlib import Path
+
+from msgspec import Struct
+
+from sampan.backup.model import SavedTree
+from sampan.engine.backups.model import read_record, write_record
+from sampan.engine.backups.sources import MISSING, DataSource, is_within
+from sampan.linux.mountinfo import find_mount
+from sampan.linux.mounts import list_mounts_below
+
+_WITHOUT_DATA = frozenset({"autofs", "overlay", "nsfs", "proc", "sysfs", "devtmpfs", "squashfs"})
+
+
+class KnownPlace(Struct, frozen=True):
+    """A place as the last `backup` with its content had it. `disks` are mount points."""
+
+    disks: list[str]
+    entries: int
+    has_data: bool
+    backup: str
+
+
+class KnownPlaces:
+    """The places of earlier backups by their names, without those that the user has `settled`."""
+
+    def __init__(
+        self, folder: Path, sources: Sequence[DataSource], settled: Collection[str]
+    ) -> None:
+        self._file = folder / "places.json"
+        self._known = read_record(self._file, dict[str, KnownPlace])
+        self._sources = [source for source in sources if source.left_out in {"", MISSING}]
+        paths = [os.path.realpath(name) for name in settled if name.startswith("/")]
+        for source in self._sources:
+            known = self._known.get(source.name)
+            is_named = source.name in settled or is_within(source.path, paths)
+            if known and (is_named or set(known.disks) & set(paths)):
+                del self._known[source.name]
+
+    def find_lost(self) -> dict[str, str]:
+        """Return by their names why some places lack a file system that they had."""
+        mounted = _list_disks(list_mounts_below(Path("/")), self._list_known_disks())
+        lost = {}
+        for source in self._sources:
+            known = self._known.get(source.name)
+            for disk in known.disks if known else ():
+                if disk not in mounted and not is_within(disk, source.excluded):
+                    lost[source.name] = (
+                        f"the disk at {disk} isn't mounted: mount it, or accept that with "
+                        f"--{'exclude' if source.lack else 'include'} {source.name}"
+                    )
+        return lost
+
+    def _list_known_disks(self) -> set[str]:
+        return {disk for known in self._known.values() for disk in known.disks}
+
+    def find_emptied(self, trees: Sequence[SavedTree], backups: Collection[str]) -> dict[str, str]:
+        """Return for each place that has lost nine tenths of its files which of the `backups` has
+        them.
+        """
+        by_path = _map_trees(trees)
+        emptied = {}
+        for source in self._sources:
+            known = self._known.get(source.name)
+            tree = by_path.get(source.path)
+            if not known or not known.has_data or known.backup not in backups:
+                continue
+            is_less = tree and (not tree.has_data or 10 * tree.entries < known.entries)
+            if is_less or source.left_out == MISSING:
+                emptied[source.name] = known.backup
+        return emptied
+
+    def store(self, trees: Sequence[SavedTree], backup: str, lacking: Collection[str]) -> None:
+        """Note the places as a new backup has them, except those whose content it is `lacking`."""
+        by_path = _map_trees(trees)
+        points = list_mounts_below(Path("/"))
+        for source in self._sources:
+            tree = by_path.get(source.path)
+            if tree and source.name not in lacking:
+                around = [point for point in points if is_within(tree.path, [point])]
+                above = max(around, key=len, default="/")
+                near = {above, *filter(tree.holds, points)} - {"/"}
+                disks = sorted(_list_disks(points, near))
+                known = KnownPlace(disks, tree.entries, bool(tree.has_data), backup)
+                self._known[source.name] = known
+        names = {source.name for source in self._sources}
+        # A project may come back after `down`, and its disk may not.
+        kept = {name: known for name, known in self._known.items() if name in names or known.disks}
+        write_record(self._file, kept)
+
+
+def _map_trees(trees: Sequence[SavedTree]) -> dict[str, SavedTree]:
+    return {part.path: part for tree in trees for part in (*tree.inner, tree)}
+
+
+def _list_disks(points: Collection[str], wanted: set[str]) -> set[str]:
+    """Return the wanted paths at which a file system with data is mounted."""
+    mounted = wanted.intersection(points)
+    return {point for point in mounted if find_mount(Path(point)).fstype not in _WITHOUT_DATA}

@@ -1,0 +1,73 @@
+"""Tell what a backup would save, for `backup --dry-run`."""
+
+from collections.abc import Collection
+from pathlib import Path
+
+from sampan.backup.groups import measure_source, warn_of_gaps
+from sampan.backup.model import SavedTree
+from sampan.backup.output import send
+from sampan.backup.saving.changes import FirstScan, is_cloned, measure_spare
+from sampan.backup.saving.losses import KnownPlaces
+from sampan.backup.server import plan_engine_files
+from sampan.client.api import Client
+from sampan.engine.backups.model import BackupSettings
+from sampan.engine.backups.sources import (
+    EXCLUDED,
+    DataSource,
+    EngineData,
+    is_within,
+    list_mounted,
+    list_sources,
+)
+from sampan.lib.units import human_size
+
+
+def list_plan(
+    client: Client,
+    engine: EngineData,
+    settings: BackupSettings,
+    folder: Path,
+    settled: Collection[str],
+) -> list[dict[str, object]]:
+    """Return a row for each source, and send the warnings. `folder` is that of the backups."""
+    sources = list_sources(engine, settings)
+    running = [user for user in engine.users if user.is_running]
+    written = list_mounted(engine, running, is_written=True)
+    measured = []
+    for source in sources:
+        first = FirstScan()
+        is_measured = not source.lack and source.left_out in {"", EXCLUDED}
+        tree = measure_source(source, is_whole=True, note=first.note) if is_measured else None
+        measured.append((source, tree))
+        if tree and not source.left_out and any(is_within(path, [tree.path]) for path in written):
+            _warn_of_pause(tree, sum(first.busy.values()), folder)
+    lost = KnownPlaces(folder, sources, settled).find_lost()
+    own = plan_engine_files(engine)
+    measured += [(DataSource(path=tree.path, users={"the engine"}), tree) for tree in own]
+    warn_of_gaps(client, engine, sources, own)
+    return [_make_row(source, tree, lost.get(source.name, "")) for source, tree in measured]
+
+
+def _warn_of_pause(tree: SavedTree, busy_bytes: int, folder: Path) -> None:
+    spare_bytes = max(measure_spare(folder), 0)
+    if busy_bytes >= spare_bytes and not is_cloned(tree, folder):
+        send(
+            warning=f"Warning: the changes of {tree.title} would be read during its pause, which "
+            f"is then longer: a copy needs {human_size(busy_bytes)}, and the data root can spare "
+            f"{human_size(spare_bytes)}"
+        )
+
+
+def _make_row(source: DataSource, tree: SavedTree | None, loss: str) -> dict[str, object]:
+    excluded = list(source.excluded)
+    if tree and tree.entries > 1:
+        excluded += [f"{source.path}/{pattern}" for pattern in source.patterns]
+    left_out = "" if loss else source.left_out
+    return {
+        "Name": source.title,
+        "Size": tree.size_bytes if tree else None,
+        "Users": sorted(source.users),
+        "LeftOut": left_out,
+        "Lack": "" if left_out else loss or source.lack,
+        "Excluded": [] if left_out else excluded,
+    }

@@ -1,0 +1,51 @@
+"""The patterns of `--exclude`, and the paths that count as data."""
+
+import pytest
+
+from sampan.engine.backups.model import BackupSettings
+from sampan.engine.backups.patterns import is_matched, narrow_pattern
+from sampan.engine.backups.sources import (
+    MISSING,
+    DataUser,
+    EngineData,
+    is_of_system,
+    list_sources,
+)
+from sampan.engine.definitions.model import ResolvedMount
+
+
+@pytest.mark.parametrize(
+    ("pattern", "matched", "spared"),
+    [
+        ("*.log", ["/a.log", "/d/.log", "/d.log/file"], ["/a.logs", "/log"]),
+        ("/srv/app/*.log", ["/a.log"], ["/d/a.log"]),
+        ("/srv/*/cache?", ["/cache1/file"], ["/cache", "/d/cache1"]),
+        ("/**/tmp/a[1]*", ["/tmp/a[1]", "/d/e/tmp/a[1]x"], ["/tmp/a1"]),
+        ("/other/*", [], ["/file"]),
+    ],
+)
+def test_a_pattern_matches_below_a_root(pattern, matched, spared):
+    patterns = narrow_pattern(pattern, "/srv/app")
+    assert [end for end in matched + spared if is_matched(end, patterns)] == matched
+
+
+def test_a_pattern_may_match_the_root_itself_but_a_name_s_pattern_does_not():
+    assert "" in narrow_pattern("/srv/a*", "/srv/app/data")
+    assert "" not in narrow_pattern("a*", "/srv/app")
+
+
+def test_only_docker_s_own_folders_in_its_root_belong_to_the_system():
+    own = ["", "/volumes", "/containers/1/log", "/overlay2"]
+    data = ["/appdata/wiki", "/volumes/wiki/_data"]
+    assert [end for end in own + data if is_of_system(f"/var/lib/docker{end}")] == own
+
+
+def test_a_missing_folder_is_no_lack_if_its_container_ended_long_ago(tmp_path):
+    def find_source(*, has_long_ended):
+        mounts = [ResolvedMount(Type="bind", Source=f"{tmp_path}/out")]
+        user = DataUser("old", {}, mounts, has_long_ended=has_long_ended)
+        return list_sources(EngineData("/none", [], [user]), BackupSettings())[0]
+
+    assert find_source(has_long_ended=True).left_out == MISSING
+    recent = find_source(has_long_ended=False)
+    assert (recent.left_out, recent.lack) == ("", "it doesn't exist: make it, or remove old")
