@@ -89,12 +89,12 @@ class VolumeCopier(ContainerVerb, kw_only=True):
     def _list_snapshots(self, name: str, automatic: bool) -> list[VolumeSnapshotView]:
         return [
             VolumeSnapshotView(
-                Name=one.name,
-                CreatedAt=gotime.format_ns(one.taken_ns),
-                Size=measure_allocated(one.folder / DATA, below_only=True),
+                Name=snapshot.name,
+                CreatedAt=gotime.format_ns(snapshot.taken_ns),
+                Size=measure_allocated(snapshot.folder / DATA, below_only=True),
             )
-            for one in VolumeSnapshots(self.volumes.store.get(name)).list_all()
-            if automatic or not one.is_automatic
+            for snapshot in VolumeSnapshots(self.volumes.store.get(name)).list_all()
+            if automatic or not snapshot.is_automatic
         ]
 
     async def list_all_snapshots(self) -> dict[str, list[VolumeSnapshotView]]:
@@ -102,14 +102,17 @@ class VolumeCopier(ContainerVerb, kw_only=True):
 
         def read(volume: LocalVolume) -> list[VolumeSnapshotView]:
             return [
-                VolumeSnapshotView(Name=one.name, CreatedAt=gotime.format_ns(one.taken_ns))
-                for one in VolumeSnapshots(volume).list_all()
+                VolumeSnapshotView(
+                    Name=snapshot.name, CreatedAt=gotime.format_ns(snapshot.taken_ns)
+                )
+                for snapshot in VolumeSnapshots(volume).list_all()
             ]
 
-        volumes = self.volumes.store.list
-        return await self.workers.run(
-            lambda: {x.name: some for x in volumes() if (some := read(x))}
-        )
+        def read_all() -> dict[str, list[VolumeSnapshotView]]:
+            listed = {volume.name: read(volume) for volume in self.volumes.store.list()}
+            return {name: snapshots for name, snapshots in listed.items() if snapshots}
+
+        return await self.workers.run(read_all)
 
     async def snapshot(self, name: str, asked: str, progress: CopyState, *, pause: bool) -> str:
         """Take a snapshot, and return its name."""
@@ -245,7 +248,8 @@ class VolumeCopier(ContainerVerb, kw_only=True):
 
     def _check_room(self, source: Path, draft: Path) -> int:
         """Return a tree's size. Refuse a copy that would only fill the disk and empty the trash."""
-        size_bytes, free_bytes = measure_files(source)[0], shutil.disk_usage(draft).free
+        size_bytes = measure_files(source)[0]
+        free_bytes = shutil.disk_usage(draft).free
         if size_bytes > free_bytes and not can_clone(draft, draft):
             trash = self.sweeper.trash
             free_bytes += sum(trash.measure(trash.list_entries()).values())

@@ -189,8 +189,13 @@ class PlaceSnapshots:
             return _sign(opened, describe) == _sign(saved, describe)
 
     def _locate(self, folder: Path, opened: Path) -> Path:
-        """Return where a draft or a snapshot has its copy of the place."""
-        return folder / DATA if opened.is_dir() else folder / DATA / self._place.path.name
+        """Return where a draft or a snapshot has its copy of the place. Raises OSError."""
+        if opened.is_dir():
+            return folder / DATA
+        copy = folder / DATA / self._place.path.name
+        if copy.is_symlink() or copy.is_dir():  # an entry of the folder that it once was
+            raise OSError(errno.ENOTDIR, "a file has taken a folder's place", str(self._place.path))
+        return copy
 
     @contextmanager
     def _open(self) -> Iterator[Path]:

@@ -81,7 +81,7 @@ class VolumeSnapshots:
         for folder in self._root.iterdir() if self._root.exists() else ():
             with suppress(FileNotFoundError):
                 found.append(VolumeSnapshot(folder.name, folder.stat().st_mtime_ns, folder))
-        return sorted(found, key=lambda one: one.taken_ns)
+        return sorted(found, key=lambda snapshot: snapshot.taken_ns)
 
     def get(self, name: str) -> VolumeSnapshot:
         """Return the named snapshot; for "" the last one that a user took. Raises NotFound."""
@@ -92,7 +92,12 @@ class VolumeSnapshots:
     def find(self, name: str) -> VolumeSnapshot | None:
         newest = reversed(self.list_all())
         return next(
-            (one for one in newest if one.name == name or (not name and one.is_users)), None
+            (
+                snapshot
+                for snapshot in newest
+                if snapshot.name == name or (not name and snapshot.is_users)
+            ),
+            None,
         )
 
     def find_first(self, pattern: str) -> VolumeSnapshot | None:
@@ -112,11 +117,15 @@ class VolumeSnapshots:
     def expire(self, scratch: Path, spared: Collection[str] = ()) -> None:
         """Delete the engine's own snapshots that are too old or too many, unless `spared`."""
         for kind in (BEFORE_UPDATE, REPLACED):
-            own = [one for one in self.list_all() if one.is_automatic and one.name.startswith(kind)]
-            for rank, one in enumerate(reversed(own)):
-                is_due = rank >= KEPT or one.taken_ns + KEPT_NS < gotime.now_ns()
-                if is_due and one.name not in spared:
-                    self.remove(one.name, scratch)
+            own = [
+                snapshot
+                for snapshot in self.list_all()
+                if snapshot.is_automatic and snapshot.name.startswith(kind)
+            ]
+            for rank, snapshot in enumerate(reversed(own)):
+                is_due = rank >= KEPT or snapshot.taken_ns + KEPT_NS < gotime.now_ns()
+                if is_due and snapshot.name not in spared:
+                    self.remove(snapshot.name, scratch)
 
     def choose_name(self, asked: str) -> str:
         """Return a name for a new snapshot: `asked`, or the time. Raises Conflict if it's taken."""
@@ -152,7 +161,8 @@ class VolumeSnapshots:
         The present content becomes `before-rollback`, unless this very rollback put it there: a
         command that is repeated after a kill mustn't cost the data that it saved at first.
         """
-        kept, data = self._root / BEFORE_ROLLBACK, self._volume.mountpoint
+        kept = self._root / BEFORE_ROLLBACK
+        data = self._volume.mountpoint
         is_repeated = (kept / f"for-{name}").exists()
         if is_repeated and sign_tree(data, _COPIED) == sign_tree(draft / DATA, _COPIED):
             self.exchange(draft)

@@ -1,3 +1,4 @@
+import shutil
 import errno
 import mmap
 import os
@@ -124,6 +125,17 @@ def test_a_link_in_the_place_of_a_folder_leads_no_copy_elsewhere(store, tmp_path
     with pytest.raises(OSError, match="a link has taken its place"):
         snapshots.finish_copy(store.make_draft(), lambda _: None)
     assert (private / "payroll").exists()
+
+
+def test_a_file_in_the_place_of_a_folder_gets_no_links_target(folder, snapshots, take, tmp_path):
+    (tmp_path / "shadow").write_text("secret")
+    (folder / folder.name).symlink_to(tmp_path / "shadow")
+    saved = take()
+    shutil.rmtree(folder)
+    folder.write_text("mine")
+    with pytest.raises(OSError, match="a file has taken a folder's place"):
+        snapshots.set_back(saved, KEPT)
+    assert folder.read_text() == "mine"
 
 
 @pytest.mark.parametrize(

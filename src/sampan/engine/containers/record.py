@@ -421,8 +421,8 @@ def mark_dead(container: Container) -> Container:
 def set_name(container: Container, name: str) -> Container:
     """Give the container a new name, also in its endpoints."""
     networks = {
-        network: replace(one, endpoint=one.endpoint and rename(one.endpoint, name))
-        for network, one in container.networks.items()
+        network: replace(joined, endpoint=joined.endpoint and rename(joined.endpoint, name))
+        for network, joined in container.networks.items()
     }
     return replace(container, name=name, networks=networks)
 

@@ -117,7 +117,11 @@ class ContainerRegistry:
         parent, slash, alias = text.removeprefix("/").partition("/")
         if slash:
             return self._find_linked(parent, alias)
-        matches = [one for identifier, one in self._records.items() if identifier.startswith(text)]
+        matches = [
+            container
+            for identifier, container in self._records.items()
+            if identifier.startswith(text)
+        ]
         if len(matches) > 1:
             raise AmbiguousId(text)
         return matches[0] if matches else None
@@ -186,7 +190,7 @@ class ContainerRegistry:
                 await held.enter_async_context(self._locking_record(identifier))
             changed = [change(self._records[identifier]) for identifier, change in changes]
             await self.add(*changed)
-            self._names.update((one.name, one.id) for one in changed)
+            self._names.update((container.name, container.id) for container in changed)
         return changed
 
     def _replace(self, present: Container, changed: Container) -> None:
@@ -261,7 +265,9 @@ class ContainerRegistry:
         These are the containers' own, also of those being made, and the layers of image mounts.
         """
         records = list(self._records.values())
-        chains = {point.chain_id for one in records for point in one.mounts if point.chain_id}
+        chains = {
+            point.chain_id for container in records for point in container.mounts if point.chain_id
+        }
         return chains.union(self._names.values())
 
     def is_taken(self, name: str) -> bool:
@@ -313,13 +319,14 @@ class ContainerRegistry:
 
     def linking(self) -> Containers:
         """Return the containers that have links to others."""
-        return [one for one in self._records.values() if one.links]
+        return [container for container in self._records.values() if container.links]
 
     def using_image(self, image_id: str) -> Containers:
         """Return the containers that were made from the image or mount it."""
         found = self._map_image_users().get(image_id, ())
-        users = {key: one for key, one in self._coming.items() if one.image_id == image_id}
-        return sorted((users | {one: self._records[one] for one in found}).values(), key=_CREATED)
+        users = {new.id: new for new in self._coming.values() if new.image_id == image_id}
+        users |= {identifier: self._records[identifier] for identifier in found}
+        return sorted(users.values(), key=_CREATED)
 
     def list_images(self) -> set[str]:
         """Return the ids of the images that containers were made from or mount."""
@@ -328,7 +335,10 @@ class ContainerRegistry:
     def _map_image_users(self) -> dict[str, set[ContainerId]]:
         if self._image_users is None:
             self._image_users = {}
-            for one in self._records.values():
-                for image in {one.image_id, *(point.image_id for point in one.mounts)} - {""}:
-                    self._image_users.setdefault(image, set()).add(one.id)
+            for container in self._records.values():
+                for image in {
+                    container.image_id,
+                    *(point.image_id for point in container.mounts),
+                } - {""}:
+                    self._image_users.setdefault(image, set()).add(container.id)
         return self._image_users

@@ -64,7 +64,7 @@ class ServiceVerbs(ContainerVerb, kw_only=True):
             return
         await self._call_off(halves)
         await together(*map(stop_half, halves))
-        await self.live.starts.until(lambda: not all(one.id in self.registry for one in halves))
+        await self.live.starts.until(lambda: not all(half.id in self.registry for half in halves))
 
     async def kill(self, text: str, signal_name: str) -> None:
         if len(halves := self._list_halves(text)) == 1:
@@ -101,7 +101,7 @@ class ServiceVerbs(ContainerVerb, kw_only=True):
             await self.pauser.pause(half.id)
 
     async def unpause(self, text: str) -> None:
-        paused: list[str] = [one.id for one in self._list_halves(text) if one.state.paused]
+        paused: list[str] = [half.id for half in self._list_halves(text) if half.state.paused]
         for identifier in paused or [text]:
             await self.pauser.unpause(identifier)
 
@@ -160,7 +160,7 @@ def _mark_called_off(half: Container) -> Container:
 
 
 def _drop_retired(halves: Halves) -> Halves:
-    return [one for one in halves if not one.succession or one.succession.role != RETIRED]
+    return [half for half in halves if not half.succession or half.succession.role != RETIRED]
 
 
 def _is_leaving(half: Container) -> bool:
@@ -175,4 +175,4 @@ def _serves(half: Container) -> bool:
 
 def _runs_alone(halves: Halves) -> bool:
     """Return whether no two halves could get the same alias or address at once."""
-    return not any(one.succession and one.succession.is_beside for one in halves)
+    return not any(half.succession and half.succession.is_beside for half in halves)

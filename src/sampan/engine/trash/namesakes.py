@@ -88,9 +88,9 @@ class Namesakes(ContainerVerb, kw_only=True):
         return running
 
     async def _rename(self, name: str) -> str:
-        taken = {one.name for one in await self.workers.run(self.volumes.store.list)}
+        taken = {volume.name for volume in await self.workers.run(self.volumes.store.list)}
         names = (f"{name}-before-undo" + (f"-{at}" if at > 1 else "") for at in count(1))
-        new = next(one for one in names if one not in taken)
+        new = next(candidate for candidate in names if candidate not in taken)
         await self.volumes.rename(name, new, is_replaced=True)
         return new
 

@@ -12,28 +12,32 @@ from sampan.wire.replacement import ReplacedContainer
 _ANONYMOUS = re.compile(r"([0-9a-f]{64})?")  # such a volume gets its name when it is passed on
 _WORDS = {"Cmd": "command", "Binds": "mounts", "ExposedPorts": "ports", "PortBindings": "ports"}
 _WORDS |= {"NetworkingConfig": "networks", "Volumes": "mounts"}
+_TOLD_APART = frozenset({"Env", "HostConfig", "Image"})
 
 
 def describe_differences(before: ReplacedContainer, after: ReplacedContainer) -> str:
     """Return words such as "image shop:1 -> shop:2, $COLOUR, ports"."""
-    old, new = _read_settings(before.Config), _read_settings(after.Config)
-    found = [_name(key) for key in sorted({*old, *new}) if old.get(key) != new.get(key)]
+    old = _read_settings(before.Config)
+    new = _read_settings(after.Config)
+    words = [_name(key) for key in sorted({*old, *new}) if old.get(key) != new.get(key)]
     if before.Config.Image != after.Config.Image:
-        found.insert(0, f"image {before.Config.Image} -> {after.Config.Image}")
+        words.insert(0, f"image {before.Config.Image} -> {after.Config.Image}")
     elif before.Images != after.Images:
-        found.insert(0, f"image {short(before.Images[0][7:])} -> {short(after.Images[0][7:])}")
+        words.insert(0, f"image {short(before.Images[0][7:])} -> {short(after.Images[0][7:])}")
     if {*before.Files} != {*after.Files}:
-        found.append("configs or secrets")
-    return ", ".join(dict.fromkeys(found)) or "recreated"
+        words.append("configs or secrets")
+    return ", ".join(dict.fromkeys(words)) or "recreated"
 
 
 def _read_settings(request: CreateRequest) -> dict[str, object]:
-    found = asdict(request) | (asdict(request.HostConfig) if request.HostConfig else {})
-    found |= {f"${one.partition('=')[0]}": one for one in request.Env or ()}
-    mounts = request.HostConfig.Mounts if request.HostConfig else None
-    found["Mounts"] = [one for one in mounts or () if not _ANONYMOUS.fullmatch(one.Source)]
-    found["Labels"] = {k: v for k, v in (request.Labels or {}).items() if not k.startswith(COMPOSE)}
-    return {k: v for k, v in found.items() if v and k not in {"Env", "HostConfig", "Image"}}
+    """Return the settings that are set, with `$NAME` for each variable."""
+    settings = asdict(request) | asdict(request.HostConfig)
+    settings |= {f"${variable.partition('=')[0]}": variable for variable in request.Env or ()}
+    mounts = request.HostConfig.Mounts or ()
+    settings["Mounts"] = [mount for mount in mounts if not _ANONYMOUS.fullmatch(mount.Source)]
+    labels = request.Labels or {}
+    settings["Labels"] = {key: labels[key] for key in labels if not key.startswith(COMPOSE)}
+    return {key: value for key, value in settings.items() if value and key not in _TOLD_APART}
 
 
 def _name(key: str) -> str:

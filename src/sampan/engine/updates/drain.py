@@ -59,9 +59,13 @@ class ConnectionWatch(AbstractContextManager["ConnectionWatch"]):
         with enter_netns_at(self._sandbox):
             found = list_established(unsettled=True)
         self.open = [
-            one for one in found if one.local_port in self._ports and not one.remote.is_loopback
+            connection
+            for connection in found
+            if connection.local_port in self._ports and not connection.remote.is_loopback
         ]
-        self._first = {one.id: self._first.get(one.id, one) for one in self.open}
+        self._first = {
+            connection.id: self._first.get(connection.id, connection) for connection in self.open
+        }
 
     def _read_packet(self, packet: bytes) -> None:
         """Note a new connection or the beginning of an HTTP request; keep nothing of either."""
@@ -78,20 +82,21 @@ class ConnectionWatch(AbstractContextManager["ConnectionWatch"]):
         """Return the connections that are neither idle nor just used for one more HTTP request."""
         lately = time.monotonic() - IDLE_S
         return [
-            one
-            for one in self.open
-            if not one.silent_s > IDLE_S and self._asked.get(one.remote_port, -inf) < lately
+            connection
+            for connection in self.open
+            if not connection.silent_s > IDLE_S
+            and self._asked.get(connection.remote_port, -inf) < lately
         ]
 
     def may_signal(self) -> bool:
         """Return whether the container can get its stop signal now."""
         now = time.monotonic()
-        is_calm = now > self._calm_until or all(one.silent_s for one in self.open)
+        is_calm = now > self._calm_until or all(connection.silent_s for connection in self.open)
         return (
             now > self._expected_until
             and is_calm
             and all(
-                self._asked and one.has_talked_since(self._first[one.id])
-                for one in self.list_busy()
+                self._asked and connection.has_talked_since(self._first[connection.id])
+                for connection in self.list_busy()
             )
         )

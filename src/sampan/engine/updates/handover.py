@@ -31,7 +31,8 @@ class ContainerHandover(ContainerVerb, kw_only=True):
     async def commit(self, old_id: ContainerId, new_id: ContainerId, drain_s: float) -> Container:
         """Give the old container's place to the new one, show that one, and return its record."""
         async with self.registry.lock_in_time(new_id):
-            old, new = self.registry.get(old_id), self.registry.get(new_id)
+            old = self.registry.get(old_id)
+            new = self.registry.get(new_id)
             check_wanted(new_id, self.registry)
             if new.state.started_ns and not new.state.pid:
                 raise Conflict(f"the new container exited with status {new.state.exit_code}")
@@ -70,7 +71,11 @@ class ContainerHandover(ContainerVerb, kw_only=True):
 
 
 def _list_endpoints(container: Container) -> Endpoints:
-    return {one.endpoint.id: one.endpoint for one in container.networks.values() if one.endpoint}
+    return {
+        joined.endpoint.id: joined.endpoint
+        for joined in container.networks.values()
+        if joined.endpoint
+    }
 
 
 def _plan_heir(old: Container, new: Container) -> Endpoints:
@@ -86,11 +91,13 @@ def _plan_heir(old: Container, new: Container) -> Endpoints:
             end, container_name=old.name, aliases=aliases, dns_names=end.dns_names and names
         )
         if former := before.get(end.network_id):
-            four, six = former.virtual or former.ipv4, former.virtual6 or former.ipv6
-            end = replace(end, virtual=end.ipv4 and four, virtual6=end.ipv6 and six)
-            if former.virtual or former.virtual6:
-                four, six = former.virtual and former.ipv4, former.virtual6 and former.ipv6
-                end = replace(end, former=end.ipv4 and four, former6=end.ipv6 and six)
+            end = replace(
+                end,
+                virtual=end.ipv4 and (former.virtual or former.ipv4),
+                virtual6=end.ipv6 and (former.virtual6 or former.ipv6),
+                former=end.ipv4 and former.virtual and former.ipv4,
+                former6=end.ipv6 and former.virtual6 and former.ipv6,
+            )
         found[end.id] = end
     return found
 
@@ -115,8 +122,10 @@ def _plan_retirement(old: Container, name: str) -> Endpoints:
 
 def _set_endpoints(container: Container, ends: Endpoints) -> Container:
     networks = {
-        name: replace(one, endpoint=one.endpoint and ends.get(one.endpoint.id, one.endpoint))
-        for name, one in container.networks.items()
+        name: replace(
+            joined, endpoint=joined.endpoint and ends.get(joined.endpoint.id, joined.endpoint)
+        )
+        for name, joined in container.networks.items()
     }
     return replace(container, networks=networks)
 

@@ -45,7 +45,8 @@ def _read_sockets(pid: int) -> Iterator[tuple[int, str]]:
 
 def _is_loopback(text: str) -> bool:
     """Return whether an address of /proc/net/tcp, in little-endian words, is a loopback one."""
-    prefix, last = text[:-8].lstrip("0"), text[-8:]
+    prefix = text[:-8].lstrip("0")
+    last = text[-8:]
     is_four = len(text) == 8 or prefix == "FFFF0000"
     return last.endswith("7F") if is_four else (prefix, last) == ("", "01000000")
 
@@ -71,7 +72,9 @@ class ReadinessWatch(ContainerVerb, kw_only=True):
     async def await_unpaused(self, new: Container) -> None:
         """Wait while a half of this successor's update is paused. Raises UpdateCalledOff."""
         check_wanted(new.id, self.registry)
-        while any(self.registry.get(one).state.paused for one in (new.id, new.part.other)):
+        while any(
+            self.registry.get(identifier).state.paused for identifier in (new.id, new.part.other)
+        ):
             await asyncio.sleep(LOOK_S)
             check_wanted(new.id, self.registry)
 
@@ -84,12 +87,15 @@ class ReadinessWatch(ContainerVerb, kw_only=True):
         policy = read_policy((successor or container).own_labels)
         part = successor.succession if successor else None
         listened = (part.listened if part else None) or ()
-        limit_s, waited_s, up_s = choose_timeout_s(policy, container), 0.0, 0.0
+        limit_s = choose_timeout_s(policy, container)
+        waited_s = 0.0
+        up_s = 0.0
         with self.probes.awaiting(container):
             while True:
                 if successor:
                     await self.await_unpaused(successor)
-                begun, present = time.monotonic(), self.registry.get(container.id)
+                begun = time.monotonic()
+                present = self.registry.get(container.id)
                 lack = await self._find_lack(present, listened)
                 if not lack and (present.state.health is not None or up_s >= policy.monitor_s):
                     return
@@ -100,7 +106,8 @@ class ReadinessWatch(ContainerVerb, kw_only=True):
                     limit_s += WRITING_S
                 await asyncio.sleep(LOOK_S)
                 is_same_run = self.registry.get(container.id).state.pid == present.state.pid != 0
-                waited_s += (step_s := time.monotonic() - begun)
+                step_s = time.monotonic() - begun
+                waited_s += step_s
                 up_s = up_s + step_s if is_same_run else 0.0
 
     async def _find_lack(self, container: Container, listened: Collection[int]) -> str:
@@ -117,7 +124,7 @@ class ReadinessWatch(ContainerVerb, kw_only=True):
             return "" if health.status == HEALTH_HEALTHY else lack
         listening = await self.workers.run(list_listening, container.state.pid)
         requests = list_all_requests(self.features, container)
-        published = {one.container_port for one in requests if one.proto == "tcp"}
+        published = {request.container_port for request in requests if request.proto == "tcp"}
         if missing := published.intersection(listened) - listening:
             return f"doesn't listen on port {min(missing)}"
         return "doesn't listen on any port" if listened and not listening else ""
@@ -137,7 +144,7 @@ class ReadinessWatch(ContainerVerb, kw_only=True):
         while time.monotonic() < until:
             await asyncio.sleep(LOOK_S * 2)  # first: a handshake may be on its way
             halves = map(self.registry.find, (old.id, old.part.other))
-            if not all(one and one.state.running for one in halves):
+            if not all(half and half.state.running for half in halves):
                 return
             await self.workers.run(watch.look)
             if is_drained():

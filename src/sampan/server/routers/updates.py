@@ -74,7 +74,8 @@ class UpdateRouter(Collaborator, kw_only=True):
 
     async def note_change(self, call: EngineCall) -> web.Response:
         asked = await call.body(ChangeRequest)
-        histories, containers = self.replacer.histories, asked.Containers or ()
+        histories = self.replacer.histories
+        containers = asked.Containers or ()
         if asked.Error:
             await histories.note_error(call.subject, asked.Error)
         await histories.note_change(call.subject, asked.Command, containers, asked.Snapshot or ())
@@ -136,9 +137,9 @@ class UpdateRouter(Collaborator, kw_only=True):
 
         self.replacer.background.spawn(run(), what="report a replacement")
         try:
-            while (one := await news.get())["Stage"] != "done":
-                yield codec.encode(one)
-            yield codec.encode(one)
+            while (stage := await news.get())["Stage"] != "done":
+                yield codec.encode(stage)
+            yield codec.encode(stage)
         finally:
             left.set_result("the client has left")
 

@@ -2,8 +2,10 @@ from types import SimpleNamespace
 
 import pytest
 
-from sampan.engine.updates.policy import choose_timeout_s, read_policy
-from sampan.wire.containers import ContainerConfig, HealthConfig
+from sampan.engine.containers.record import RunState
+from sampan.engine.updates.policy import choose_timeout_s, explain_stop_first, read_policy
+from sampan.wire.containers import ContainerConfig, HealthConfig, HostSettings
+from unit.engine.containers.samples import container
 
 S = 1_000_000_000
 
@@ -25,3 +27,21 @@ def test_a_container_gets_at_least_its_health_checks_time(timeout, check, expect
     health = None if check is None else HealthConfig(**{"Test": ["CMD", "true"]} | check)
     container = SimpleNamespace(config=ContainerConfig(Healthcheck=health))
     assert choose_timeout_s(policy, container) == expected_s
+
+
+@pytest.mark.parametrize(
+    ("settings", "host", "has_common_data", "why"),
+    [
+        ({}, {}, False, ""),
+        ({}, {}, True, "it has a writable volume"),
+        ({"share-volumes": "true"}, {}, True, ""),
+        ({"order": "stop-first"}, {}, False, "its settings say so"),
+        ({}, {"NetworkMode": "host"}, False, "it uses the host's network"),
+        ({}, {"NetworkMode": "container:vpn"}, False, "it uses another container's network"),
+    ],
+)
+def test_a_pause_has_its_reason(settings, host, has_common_data, why):
+    old = container(state=RunState(pid=7, started_ns=1))
+    new = container(host=HostSettings(**host))
+    policy = read_policy({f"org.sampan.update.{key}": text for key, text in settings.items()})
+    assert explain_stop_first(old, new, policy, [], has_common_data=has_common_data) == why

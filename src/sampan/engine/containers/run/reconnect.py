@@ -47,12 +47,14 @@ class Reconnector(ContainerVerb, kw_only=True):
 
     def wake(self) -> None:
         """Check all sharers in the background, each in a task of its own."""
-        for one in self.registry.list_all():
-            if parse_container_mode(one.host.NetworkMode) is not None:
-                self._due.add(one.id)
-                if one.id not in self._active:
-                    self._active.add(one.id)
-                    self.background.spawn(self._attend(one.id), what=f"reconnect {one.id}")
+        for container in self.registry.list_all():
+            if parse_container_mode(container.host.NetworkMode) is not None:
+                self._due.add(container.id)
+                if container.id not in self._active:
+                    self._active.add(container.id)
+                    self.background.spawn(
+                        self._attend(container.id), what=f"reconnect {container.id}"
+                    )
 
     async def _attend(self, identifier: ContainerId) -> None:
         try:
@@ -88,12 +90,21 @@ class Reconnector(ContainerVerb, kw_only=True):
         if owner is not None or sharer.share is None:
             return owner
         heirs = (
-            one
+            container
             for name in sharer.share.owner_names
-            for one in self.registry.list_all()
-            if name in list_names(one) and one.id != sharer.id and not one.state.removing
+            for container in self.registry.list_all()
+            if name in list_names(container)
+            and container.id != sharer.id
+            and not container.state.removing
         )
-        return next((one for one in heirs if not needs(one, sharer.id, self.registry.find)), None)
+        return next(
+            (
+                container
+                for container in heirs
+                if not needs(container, sharer.id, self.registry.find)
+            ),
+            None,
+        )
 
     def _note_owner(self, sharer: Container, owner: Container) -> Container:
         """Return the sharer's record with the owner's id and names, and the decision to restart."""
@@ -146,7 +157,9 @@ def _is_ready(owner: Container) -> bool:
 
 def _have_same_network(sharer: Container, owner: Container) -> bool:
     try:
-        first, second = (Path(f"/proc/{one.state.pid}/ns/net") for one in (sharer, owner))
+        first, second = (
+            Path(f"/proc/{container.state.pid}/ns/net") for container in (sharer, owner)
+        )
         return first.readlink() == second.readlink()
     except OSError:  # a process has ended
         return False

@@ -103,7 +103,7 @@ class Remover(ContainerVerb, kw_only=True):
         if not slash:
             raise Conflict("Conflict, cannot remove the default link name of the container")
         parent = self.registry.get(parent_name)
-        kept = tuple(one for one in parent.links if one.alias != alias)
+        kept = tuple(link for link in parent.links if link.alias != alias)
         if len(kept) == len(parent.links):
             raise NotFound(f"Cannot get parent /{parent_name} for link {text}")
         await self.registry.update(parent.id, partial(replace, links=kept))
@@ -121,13 +121,15 @@ class Remover(ContainerVerb, kw_only=True):
 
     async def prune(self, filters: Filters) -> tuple[Sequence[str], int]:
         """Remove the matching stopped containers; return their ids and the bytes freed."""
-        chosen = [one.id for one in self.list_prunable(filters)]
+        chosen = [container.id for container in self.list_prunable(filters)]
         if self._pruning.locked():
             raise Conflict("a prune operation is already running")
         async with self._pruning:
             room = asyncio.Semaphore(PRUNED_AT_ONCE)
             sizes = await together(*(self._prune(identifier, room) for identifier in chosen))
-        removed = [one for one, size in zip(chosen, sizes, strict=True) if size is not None]
+        removed = [
+            identifier for identifier, size in zip(chosen, sizes, strict=True) if size is not None
+        ]
         reclaimed = sum(filter(None, sizes))
         self.events.publish("container", "prune", "", {"reclaimed": str(reclaimed)})
         return removed, reclaimed

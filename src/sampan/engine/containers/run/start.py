@@ -128,7 +128,8 @@ class ContainerStarter(ContainerVerb, kw_only=True):
 
     async def _plan_retry(self, before: Container, error: SampanError) -> RestartDecision:
         """Count a failed start as a run that ended at once: the policy decides what follows."""
-        identifier, attempts = before.id, 0
+        identifier = before.id
+        attempts = 0
         container = self.registry.get(identifier)
         if self._awaits_owners(identifier):  # one ended again just now
             decision = RestartDecision(True, 0.0, "awaits another container")

@@ -1,0 +1,142 @@
+"""Who uses a place, and which claims and starts exclude each other."""
+
+import asyncio
+from functools import partial
+
+import pytest
+from msgspec.structs import replace
+
+from sampan.engine.containers.claims.claims import DataClaimed, DataInUse
+from sampan.engine.containers.record import AFTER, MountPoint, RunState, Succession
+from sampan.errors import Conflict
+from sampan.volumes.places import DataPlace
+from unit.engine.containers.samples import container
+
+RUNNING = RunState(pid=7, started_ns=1)
+
+
+@pytest.fixture
+def claims(shared):
+    return shared["claims"]
+
+
+@pytest.fixture
+def place(tmp_path):
+    (tmp_path / "srv/data/db").mkdir(parents=True)
+    (tmp_path / "link").symlink_to("srv/data")
+    return DataPlace("data", tmp_path / "srv/data")
+
+
+@pytest.fixture
+def add(registry, tmp_path):
+    async def add(path, *, name="box", rw=True, state=RUNNING):
+        point = MountPoint("bind", "/d", source=str(tmp_path / path), rw=rw)
+        await registry.add(added := container(name, state=state, mounts=(point,)))
+        return added
+
+    return add
+
+
+async def is_waiting(task):
+    """Return whether a task is still waiting when it has had time for its look at the disk."""
+    await asyncio.wait([task], timeout=0.3)
+    return not task.done()
+
+
+@pytest.mark.parametrize(
+    ("path", "rw", "is_writer", "is_in_the_way_of_a_swap"),
+    [
+        ("srv/data", True, True, True),
+        ("srv", True, True, True),
+        ("srv/data/db", True, True, True),
+        ("link/db", True, True, True),
+        ("srv/data-2", True, False, False),
+        ("srv/data", False, False, True),
+        ("srv/data/db", False, False, True),
+        ("srv", False, False, False),
+    ],
+)
+async def test_users_are_found_above_at_and_inside_a_place(
+    claims, place, add, *, path, rw, is_writer, is_in_the_way_of_a_swap
+):
+    await add(path, rw=rw)
+    await add("srv/data", name="stopped", state=RunState())
+    assert len(await claims.users.list_users([place])) == is_writer
+    assert len(await claims.users.list_users([place], by_readers=True)) == is_in_the_way_of_a_swap
+
+
+async def test_a_volume_that_is_a_folder_of_the_host_is_that_folder(claims, registry, place):
+    options = {"type": "none", "o": "bind", "device": str(place.path / "db")}
+    claims.users.store.create("db", options=options)
+    point = MountPoint("volume", "/d", name="db", source="/unused")
+    await registry.add(container(state=RUNNING, mounts=(point,)))
+    assert await claims.users.list_users([place])
+
+
+async def test_a_run_keeps_the_place_that_its_link_led_to(claims, registry, place, add, tmp_path):
+    writer = await add("link", state=RunState())
+    async with claims.starting(writer):
+        await registry.update(writer.id, partial(replace, state=RUNNING))
+    (tmp_path / "link").unlink()
+    (tmp_path / "link").symlink_to("elsewhere")
+    assert await claims.users.list_written([registry.get(writer.id)]) != []
+    assert await claims.users.list_users([place])
+
+
+async def test_nobody_is_alone_beside_a_run_a_start_or_an_update(claims, place, add):
+    async def be_alone():
+        async with claims.be_alone([place], "restored"):
+            return True
+
+    stopped = await add("srv", state=RunState())
+    assert await be_alone()
+    async with claims.starting(stopped):
+        with pytest.raises(DataInUse, match="data is in use by running containers: box"):
+            await be_alone()
+    with claims.users.updating(stopped), pytest.raises(DataInUse):
+        await be_alone()
+    await add("srv/data/db", name="reader", rw=False)
+    with pytest.raises(DataInUse, match="reader"):
+        await be_alone()
+
+
+async def test_a_start_waits_while_somebody_is_alone_in_its_data(claims, place, add):
+    writer = await add("link/db", state=RunState())
+    stranger = await add("elsewhere", name="stranger", state=RunState())
+    async with claims.be_alone([place], "restored"):
+        await claims.admit(stranger)
+        admission = asyncio.create_task(claims.admit(writer))
+        assert await is_waiting(admission)
+    await admission
+
+
+async def test_being_alone_excludes_every_other_claim_and_a_copy_only_a_copy(claims, place):
+    inside = DataPlace("db", place.path / "db")
+    async with claims.be_alone([inside], "restored"):
+        with pytest.raises(DataClaimed, match="volume data is being restored"):
+            await claims.copy(place).__aenter__()
+        with pytest.raises(DataClaimed):
+            await claims.hold_still([place], patience_s=0).__aenter__()
+    async with claims.read([place]), claims.hold_still([place]), claims.copy(place):
+        with pytest.raises(DataClaimed, match="is being copied"):
+            await claims.copy(inside).__aenter__()
+    async with claims.read([place]):
+        with pytest.raises(DataClaimed):
+            await claims.be_alone([inside], "restored").__aenter__()
+
+
+async def test_writers_are_not_held_still_in_the_middle_of_their_update(claims, place, add):
+    with claims.users.updating(await add("srv/data")), pytest.raises(Conflict, match="updated"):
+        await claims.hold_still([place], patience_s=0).__aenter__()
+
+
+async def test_a_watch_notes_other_writers_before_they_start(claims, registry, place, add):
+    old = await add("srv/data", name="web", state=RunState())
+    new = await add("srv/data", name="hidden")
+    succession = Succession(AFTER, old.id, "web", other_writers={})
+    await registry.update(new.id, partial(replace, succession=succession))
+    for harmless in (old, await add("srv/data", name="reader", rw=False, state=RunState())):
+        async with claims.starting(harmless):
+            assert registry.get(new.id).part.other_writers == {}
+    async with claims.starting(await add("srv", name="cron", state=RunState())):
+        assert registry.get(new.id).part.other_writers == {str(place.path): "cron"}
