@@ -1,7 +1,7 @@
-import shutil
 import errno
 import mmap
 import os
+import shutil
 import socket
 import subprocess
 import sys

@@ -1,5 +1,7 @@
 """A lone container's history follows the container, not its name."""
 
+import asyncio
+
 import msgspec
 import pytest
 from msgspec.structs import replace
@@ -26,4 +28,5 @@ async def test_a_history_that_was_kept_by_name_goes_only_to_an_updated_container
     renamed = replace(registry.list()[0], name="wiki")
     assert histories.list_changes(renamed.history_key) == ([change] if is_heir else [])
     assert histories.list_changes(container("web").history_key) == []
+    await asyncio.sleep(0)  # a history that nobody has is being deleted
     await shared["background"].aclose()

@@ -1,0 +1,66 @@
+"""The claim and the choice of snapshots of `rollback --with-data`."""
+
+from types import SimpleNamespace
+from unittest.mock import AsyncMock
+
+import pytest
+
+from sampan.engine.containers.claims.claims import DataInUse
+from sampan.engine.containers.record import MountPoint, RunState
+from sampan.engine.updates.data import UpdateData
+from sampan.engine.updates.data_rollback import DataRollback
+from sampan.wire.replacement import DataRollbackRequest, ProjectChange
+from unit.engine.containers.samples import container
+
+MOUNTS = (MountPoint("volume", "/d", name="db"),)
+
+
+def name_snapshot(number):
+    return f"before-update-20260101-000000.{number}"
+
+
+@pytest.fixture
+async def rollback(shared):
+    """Return a rollback for a volume that has the snapshots of the changes 1 and 2."""
+
+    async def list_attempts(_project, number):
+        snapshot = name_snapshot(number)
+        return [ProjectChange(Number=number, Time=0, Command="up", Replaced=[], Snapshot=snapshot)]
+
+    data = UpdateData(**shared, store=shared["claims"].users.store)
+    data.store.create("db")
+    stored = data.get_snapshots(await shared["claims"].users.locate(volume="db")).stored
+    for number in (1, 2):
+        stored.add(name_snapshot(number), data.store.make_draft())
+    replacer = AsyncMock(histories=AsyncMock(list_attempts=list_attempts))
+    copier = SimpleNamespace(swap_in=AsyncMock())
+    return DataRollback(**shared, data=data, copier=copier, replacer=replacer)
+
+
+async def test_no_container_starts_on_half_restored_data(rollback, registry):
+    web, cron = container("web", mounts=MOUNTS), container("cron", mounts=MOUNTS)
+    await registry.add(web, cron)
+    await rollback.claims.admit(cron)
+    barred = []
+
+    async def swap_in(*_names, progress):
+        barred.extend(map(rollback.claims.is_barred, (web, cron)))
+
+    rollback.copier.swap_in = swap_in
+    await rollback.roll_back("site", DataRollbackRequest(Changes={web.id: 1}))
+    assert barred == [True, True]
+    assert not rollback.claims.is_barred(web)
+
+
+async def test_a_stranger_that_runs_is_named_also_by_a_dry_run(rollback, registry):
+    web = container("web", mounts=MOUNTS)
+    await registry.add(web, container("cron", state=RunState(pid=7), mounts=MOUNTS))
+    with pytest.raises(DataInUse, match="cron"):
+        await rollback.roll_back("site", DataRollbackRequest(Changes={web.id: 1}, DryRun=True))
+
+
+async def test_of_two_changes_the_earlier_ones_snapshot_counts(rollback, registry):
+    web, worker = container("web", mounts=MOUNTS), container("worker", mounts=MOUNTS)
+    await registry.add(web, worker)
+    asked = DataRollbackRequest(Changes={worker.id: 1, web.id: 2}, DryRun=True)
+    assert (await rollback.roll_back("site", asked)).Snapshots == {"db": name_snapshot(1)}
