@@ -9,6 +9,7 @@ from sampan.engine.containers.claims.claims import DataInUse
 from sampan.engine.containers.record import MountPoint, RunState
 from sampan.engine.updates.data import UpdateData
 from sampan.engine.updates.data_rollback import DataRollback
+from sampan.volumes.places import find_place
 from sampan.wire.replacement import DataRollbackRequest, ProjectChange
 from unit.engine.containers.samples import container
 
@@ -20,7 +21,7 @@ def name_snapshot(number):
 
 
 @pytest.fixture
-async def rollback(shared):
+def rollback(shared):
     """Return a rollback for a volume that has the snapshots of the changes 1 and 2."""
 
     async def list_attempts(_project, number):
@@ -29,7 +30,7 @@ async def rollback(shared):
 
     data = UpdateData(**shared, store=shared["claims"].users.store)
     data.store.create("db")
-    stored = data.get_snapshots(await shared["claims"].users.locate(volume="db")).stored
+    stored = data.get_snapshots(find_place(data.store, "db", "")).stored
     for number in (1, 2):
         stored.add(name_snapshot(number), data.store.make_draft())
     replacer = AsyncMock(histories=AsyncMock(list_attempts=list_attempts))
