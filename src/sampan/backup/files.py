@@ -1,7 +1,8 @@
 """Restore the files of volumes and of the host: whole trees, or one file or folder of a tree."""
 
 import os
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import ExitStack, closing, contextmanager
 from pathlib import Path
 
 from msgspec.structs import replace
@@ -12,9 +13,10 @@ from sampan.backup.model import BackupIndex, SavedTree, select_outermost
 from sampan.backup.output import send
 from sampan.backup.parents import make_parents, note_parents, resolve_saved, resolve_typed
 from sampan.backup.scanning import scan_tree
-from sampan.backup.session import BackupSession, locate_data
+from sampan.backup.session import BackupSession, explain, locate_data
 from sampan.backup.staging import fetch_trees
 from sampan.backup.targets import SavedTarget, find_target
+from sampan.client.errors import EngineError
 from sampan.engine.backups.model import BackupRequest
 from sampan.engine.backups.sources import explain_emptied, find_folder, is_within, list_mounted
 from sampan.engine.definitions.model import EngineDefinitions
@@ -23,6 +25,8 @@ from sampan.volumes.model import LocalVolume
 from sampan.volumes.snapshots import DATA, VolumeSnapshots, name_replaced
 from sampan.wire import codec
 from sampan.wire.volumes import VolumeCreate, VolumeView
+
+_CONFLICT = 409
 
 
 class FileRestorer:
@@ -33,6 +37,7 @@ class FileRestorer:
         self._index = index
         self._request = request
         self._root = Path(locate_data(session.client).data_root)
+        self._claimed: set[str] = set()
         self.verdicts: dict[str, bool] = {}
 
     def restore_trees(self, trees: Sequence[SavedTree]) -> None:
@@ -41,15 +46,17 @@ class FileRestorer:
         """
         session = self._session
         wanted = []
-        for tree in trees:
-            with session.attempt(tree.title):
-                if self._is_wanted(tree):
-                    wanted.append(tree)
-        with session.attempt(*(tree.title for tree in wanted)):
-            places = self._fetch([(tree, self._locate(tree)) for tree in wanted])
-            for tree, place in zip(wanted, places, strict=True):
+        with ExitStack() as claims:
+            for tree in trees:
                 with session.attempt(tree.title):
-                    self._put(tree, place)
+                    if self._is_wanted(tree):
+                        claims.enter_context(self.be_alone([self._locate(tree)]))
+                        wanted.append(tree)
+            with session.attempt(*(tree.title for tree in wanted)):
+                places = self._fetch([(tree, self._locate(tree)) for tree in wanted])
+                for tree, place in zip(wanted, places, strict=True):
+                    with session.attempt(tree.title):
+                        self._put(tree, place)
         inner: list[SavedTree] = []
         for tree in trees:
             has_failed = tree.title in session.problems
@@ -59,10 +66,37 @@ class FileRestorer:
         if inner:
             self.restore_trees(select_outermost(inner))
 
-    def check_replaceable(self) -> None:
-        """Raise Conflict if a tree is in use, so that a project isn't replaced in part."""
-        for tree in self._index.trees:
-            self._check_idle(self._locate(tree))
+    def list_places(self) -> list[Path]:
+        """Return where all trees lie on this machine. Raises as `_locate` does."""
+        return list(map(self._locate, self._index.trees))
+
+    @contextmanager
+    def be_alone(self, places: Sequence[Path]) -> Iterator[None]:
+        """Have the engine keep all containers off those of the places that exist, for the block.
+
+        Raises Conflict if one is in use. Adding what is missing replaces nothing, so it may happen
+        while containers run.
+        """
+        paths = [str(place) for place in places if os.path.lexists(place)]
+        paths = [path for path in paths if not is_within(path, self._claimed)]
+        if not paths:
+            yield
+            return
+        try:
+            held = self._session.client.post_raw("/backups/alone", body=paths)
+        except EngineError as error:
+            hint = "stop them first, or restore a copy with --as NAME"
+            raise Conflict(
+                explain(error), hint=hint if error.status == _CONFLICT else ""
+            ) from error
+        answer = held.chunks()  # which closes the request when it is dropped
+        with closing(held):
+            next(answer)
+            self._claimed.update(paths)
+            try:
+                yield
+            finally:
+                self._claimed.difference_update(paths)
 
     def _is_wanted(self, tree: SavedTree) -> bool:
         """Return whether to restore the tree. Raises Conflict if it is kept but lacks its data."""
@@ -73,7 +107,6 @@ class FileRestorer:
         if not self._request.replace and not is_unfinished and self._is_kept(tree, target):
             send(text=f"Kept {tree.title}: it exists")
             return False
-        self._check_idle(target)
         return True
 
     def _is_kept(self, tree: SavedTree, target: Path) -> bool:
@@ -83,7 +116,7 @@ class FileRestorer:
             if is_less and target.is_dir() and not tree.engine_file:
                 raise Conflict("it has less than half of the backup's data: use --replace")
             return True
-        if here.entries == 1 and target.is_dir() and not self._list_users(target):
+        if here.entries == 1 and target.is_dir() and not self._is_used(target):
             return False  # an empty folder gets its owner and mode
         return (here.entries, here.size_bytes) == self._measure(tree)
 
@@ -110,29 +143,20 @@ class FileRestorer:
             raise Conflict(f"volume {tree.volume} is a mount of another disk", hint="use --as NAME")
         return Path(volume.Mountpoint or self._root / "volumes" / tree.volume / DATA).resolve()
 
-    def _list_users(self, target: Path) -> list[str]:
-        """Return the running containers that mount the path, or something in it."""
-        engine = locate_data(self._session.client)
-        folders = {one.Name: find_folder(one.Options) for one in engine.volumes}
-        return [
-            user.name
-            for user in engine.users
-            for source in {folders.get(mount.Name) or mount.Source for mount in user.mounts} - {""}
-            if user.is_running and is_within(os.path.realpath(source), [str(target)])
-        ]
-
-    def _check_idle(self, target: Path) -> None:
-        if users := ", ".join(sorted(set(self._list_users(target)))):
-            hint = "stop them first, or restore a copy with --as NAME"
-            raise Conflict(f"{target} is in use by running containers: {users}", hint=hint)
+    def _is_used(self, target: Path) -> bool:
+        return bool(self._session.client.get("/backups/users", [("path", str(target))]))
 
     def _fetch(self, wanted: Sequence[tuple[SavedTree, Path]]) -> list[Path]:
-        """Fetch the trees to where no running container can change them."""
+        """Fetch the trees to where no container can change them."""
         for tree, _ in wanted:
             self._warn_of_lacks(tree)
         engine = locate_data(self._session.client)
-        running = [user for user in engine.users if user.is_running]
-        return fetch_trees(self._session, wanted, list_mounted(engine, running, is_written=True))
+        reached = [
+            place
+            for place in list_mounted(engine, engine.users, is_written=True)
+            if not any(is_within(path, [place]) for path in self._claimed)  # its writers are barred
+        ]
+        return fetch_trees(self._session, wanted, reached)
 
     def _warn_of_lacks(self, tree: SavedTree) -> None:
         whole = self._index.find_tree(tree.path) or tree
@@ -158,13 +182,20 @@ class FileRestorer:
         return target
 
     def _put(self, tree: SavedTree, place: Path) -> None:
+        is_replaced = is_within(str(self._locate(tree)), self._claimed)
         target = self._prepare(tree, place)
-        self._check_idle(target)
-        if tree.volume and target.name == DATA and not target.is_mount() and any(target.iterdir()):
-            self._move_back(tree, self._swap_volume(tree, place, target), target)
-        elif kept := placing.put_tree(self._session.work, place, target, replace=True):
-            self._move_back(tree, kept, target)
-            self._tell_kept(kept)
+        with self.be_alone([target] if tree.volume else []):  # a new volume has its folder now
+            is_filled = tree.volume and not placing.is_empty(target)
+            if is_filled and not is_replaced:
+                raise placing.refuse_overwriting(tree.title)
+            work = self._session.work
+            if is_filled and target.name == DATA and not target.is_mount():
+                self._move_back(tree, self._swap_volume(tree, place, target), target)
+            elif kept := placing.put_tree(
+                work, place, target, replace=is_replaced or bool(tree.volume)
+            ):
+                self._move_back(tree, kept, target)
+                self._tell_kept(kept)
         is_copy = tree.engine_file and str(target) != tree.path
         send(text=f"Restored {tree.title} as {target}" if is_copy else f"Restored {tree.title}")
 
@@ -211,15 +242,16 @@ class FileRestorer:
         if saved.parts:
             self._restore_part(tree, saved)
             return
-        target = self._locate(tree)
-        self._check_free(target, request.rename or request.target)
-        self._put(tree, *self._fetch([(tree, target)]))
+        self._restore_whole(tree, saved.tree, request.rename or request.target)
 
-    def _check_free(self, target: Path, name: str) -> None:
+    def _restore_whole(self, tree: SavedTree, saved: SavedTree, name: str) -> None:
+        """Restore the `saved` tree in the place of `tree`, which the user knows by `name`."""
+        target = self._locate(tree)
         has_data = os.path.lexists(target) and scan_tree(str(target)).has_data
         if has_data and not self._request.replace:
             raise placing.refuse_overwriting(name)
-        self._check_idle(target)
+        with self.be_alone([target]):
+            self._put(tree, *self._fetch([(saved, target)]))
 
     def _restore_to_path(self, saved: SavedTarget) -> None:
         """Restore to the path of `--as`, or into it if it is a folder, as `cp` does.
@@ -232,9 +264,8 @@ class FileRestorer:
         is_folder = target.is_dir() or self._request.rename.endswith("/")
         if is_folder and not (self._has_nothing(target) and self._is_folder(part)):
             target /= name
-        self._check_free(target, str(target))
         tree = replace(part, path=str(target), volume="", engine_file="")
-        self._put(tree, *self._fetch([(part, target)]))
+        self._restore_whole(tree, part, str(target))
 
     def _has_nothing(self, folder: Path) -> bool:
         own = placing.list_own_entries(folder)
@@ -251,15 +282,16 @@ class FileRestorer:
         target = resolve_saved(str(self._locate(tree).joinpath(*folders))) / name
         if os.path.lexists(target) and not request.replace:
             raise placing.refuse_overwriting(request.rename or request.target)
-        self._check_idle(target)
-        [place] = self._fetch([(saved.narrow(), target)])
-        fetched = place.parents[len(folders)]
-        root = self._prepare(tree, fetched)
-        parts = placing.shorten_to_missing(root, saved.parts)
-        source = fetched.joinpath(*parts)
-        work = self._session.work
-        if kept := placing.put_tree(work, source, root.joinpath(*parts), replace=request.replace):
-            self._tell_kept(kept)
+        with self.be_alone([target]):
+            is_replaced = is_within(str(target), self._claimed)
+            [place] = self._fetch([(saved.narrow(), target)])
+            fetched = place.parents[len(folders)]
+            root = self._prepare(tree, fetched)
+            parts = placing.shorten_to_missing(root, saved.parts)
+            source = fetched.joinpath(*parts)
+            work = self._session.work
+            if kept := placing.put_tree(work, source, root.joinpath(*parts), replace=is_replaced):
+                self._tell_kept(kept)
         send(text=f"Restored {'/'.join(saved.parts)} in {tree.title}")
         if request.rename and "." in request.rename:
             send(warning=f"To get a file instead of a volume, write --as ./{request.rename}")

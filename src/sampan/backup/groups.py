@@ -1,5 +1,7 @@
 """Plan a backup: measure its sources, and group them by what must be saved as of one moment."""
 
+from msgspec.structs import replace
+
 from sampan.backup.model import BackupIndex, SavedGroup, SavedServer, SavedTree, select_outermost
 from sampan.backup.output import send
 from sampan.backup.parents import note_parents
@@ -14,6 +16,7 @@ from sampan.engine.backups.sources import (
     EngineData,
     explain_idle_dumps,
     is_within,
+    list_mounted,
 )
 
 MOST_UNASKED_BYTES = 10 * 10**9
@@ -95,11 +98,14 @@ def _join_groups(index: BackupIndex, engine: EngineData) -> list[SavedGroup]:
         joined.update(dict.fromkeys(others, kept))
 
     owners = {}
+    trees = index.trees
     for user in engine.users:
         project = user.labels.get(PROJECT)
         owners[user.name] = f"project {project}" if project else user.title
-        for mount in user.mounts:
-            if mount.RW and (tree := index.find_tree(mount.Source)):
+        # One that mounts the whole machine is paused with each group, but makes no single one.
+        writer = replace(user, written=list_mounted(engine, [user], is_written=True))
+        for tree in trees:
+            if writer.writes_to(tree.path):
                 join(owners[user.name], tree.title)
     projects = {one.Name: (one.Labels or {}).get(PROJECT) for one in engine.volumes}
     for tree in index.trees:

@@ -54,6 +54,8 @@ def put_tree(work: Path, source: Path, target: Path, *, replace: bool) -> Path |
     is_disk = mounts == [str(target)] and target.is_dir() and source.is_dir()
     if mounts and not is_disk:
         raise Conflict(f"{target} can't be replaced: {mounts[-1]} is mounted")
+    if is_disk and not replace:
+        raise refuse_overwriting(str(target))
     with ExitStack() as stack:
         place = target if is_disk else target.parent
         folder = stack.enter_context(hold_folder(place))
@@ -61,7 +63,7 @@ def put_tree(work: Path, source: Path, target: Path, *, replace: bool) -> Path |
         if is_disk:
             return _fill_disk(source, target, folder)
         entry = folder / target.name
-        if not os.path.lexists(entry) or (source.is_dir() and is_empty(entry)):
+        if not os.path.lexists(entry) or (replace and source.is_dir() and is_empty(entry)):
             source.rename(entry)
             return None
         if not replace:

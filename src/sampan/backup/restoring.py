@@ -10,6 +10,7 @@ import time
 from contextlib import suppress
 from pathlib import Path
 
+import msgspec
 from msgspec.structs import replace
 
 from sampan.backup import server
@@ -32,6 +33,8 @@ from sampan.engine.definitions.model import ContainerDefinition, EngineDefinitio
 from sampan.engine.definitions.order import order_to_create, order_to_start
 from sampan.errors import Conflict, NotFound
 from sampan.lib.labels import COMPOSE
+
+_FORMER_IDS = f"{COMPOSE}sampan_former_ids"
 
 
 def select_project(index: BackupIndex, project: str) -> None:
@@ -102,8 +105,14 @@ class EngineRestorer:
             server.check_guards(self._index, self._engine)
         if server.take_trees(self._index, server.SWARM_COPY):
             send(text="The backup also has a swarm, which `sampan restore --swarm` restores")
-        if self._request.replace:
-            self._files.check_replaceable()
+        groups = [group for group in self._index.groups if group.trees]
+        steps = self._session.steps
+        steps.total = len(groups) + 2
+        places = self._files.list_places() if self._request.replace else []
+        with self._files.be_alone(places):  # all at once, so that a project isn't replaced in part
+            for group in groups:
+                steps.begin(f"Restoring the files of {group.name}")
+                self._files.restore_trees(group.trees)
         self._restore_objects()
 
     def _restore_config(self) -> None:
@@ -115,11 +124,6 @@ class EngineRestorer:
     def _restore_objects(self) -> None:
         session = self._session
         wanted = self._wanted
-        groups = [group for group in self._index.groups if group.trees]
-        session.steps.total = len(groups) + 2
-        for group in groups:
-            session.steps.begin(f"Restoring the files of {group.name}")
-            self._files.restore_trees(group.trees)
         session.steps.begin("Creating networks and containers")
         with session.attempt("the registry logins and the state of automatic updates"):
             session.create(EngineDefinitions(Logins=wanted.Logins, Updates=wanted.Updates))
@@ -155,9 +159,32 @@ class EngineRestorer:
             return found.ImageId == container.ImageId and not found.StartedNs
         for image in [container.ImageId, *(mount.ImageId for mount in container.Mounts)]:
             session.ensure_image(self._index, image, tagged=True)
-        session.create(EngineDefinitions(Containers=[container]))
+        session.create(EngineDefinitions(Containers=[self._note_former_ids(container)]))
         send(text=f"Restored container {name}")
         return True
+
+    def _note_former_ids(self, container: ContainerDefinition) -> ContainerDefinition:
+        """Tell Compose by a label which ids the containers had with which a service shares.
+
+        The service's hash was made with those, so `up` would else take it for changed.
+        """
+        labels = container.Request.Labels or {}
+        host = container.Request.HostConfig
+        modes = (host.NetworkMode, host.IpcMode, host.PidMode)
+        shared = {mode.partition(":")[2] for mode in modes if mode.startswith("container:")}
+        shared |= {source.partition(":")[0] for source in host.VolumesFrom or ()}
+        saved = {old.Name: old.Id for old in self._wanted.Containers if old.Name in shared}
+        if not saved or f"{COMPOSE}config-hash" not in labels:
+            return container
+        earlier: dict[str, str] = {}
+        with suppress(msgspec.DecodeError):
+            earlier = msgspec.json.decode(labels.get(_FORMER_IDS, "{}"), type=dict[str, str])
+        former = {
+            new.Id: earlier.get(saved[new.Name], saved[new.Name])
+            for new in self._session.export(saved).Containers
+        }
+        labels = {**labels, _FORMER_IDS: msgspec.json.encode(former).decode()}
+        return replace(container, Request=replace(container.Request, Labels=labels))
 
     def _start(self, container: ContainerDefinition) -> None:
         """Start the container, and wait for its health if a service depends on that."""

@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from integration.backup.rest_server import serving_repository
 from integration.backup.scenes import (
     list_backups,
     make_repository,
@@ -152,3 +153,31 @@ def test_another_account_can_t_use_the_socket_of_the_jobs(engine):
 
     assert connect(0) == ""
     assert "PermissionError" in connect(65534)
+
+
+def test_nothing_is_replaced_under_a_running_writer(engine, tmp_path):
+    write_files(tmp_path, {"site/data/rows": "saved"})
+    engine.start_idle("db", "-vpgv:/pg", f"-v{tmp_path}/site:/site")
+    engine.docker("exec", "db", "sh", "-c", "mkdir /pg/data; echo saved > /pg/data/rows")
+    engine.sampan("backup")
+    engine.docker("exec", "db", "sh", "-c", "echo new | tee /pg/data/rows /site/data/rows")
+    for target in ("pgv", "pgv:data", "pgv:data/rows", tmp_path / "site/data"):
+        said = refuse(engine.sampan, "restore", "--replace", target)
+        assert "is in use by running containers: db" in said
+    rows = engine.docker("exec", "db", "cat", "/pg/data/rows", "/site/data/rows").stdout
+    assert rows == "new\nnew\n"
+
+
+def test_a_restore_has_its_place_alone_while_it_fetches(engine, tmp_path):
+    engine.run_script("echo saved > /pg/rows", "-vpgv:/pg")
+    engine.sampan("backup")
+    answers = []
+
+    def before_each():  # the index is read by `dump`, and the next call fetches the files
+        if not any(answers) and engine.log.read_text().count("dump --no-lock") > dumps:
+            answers.append(engine.sampan("volume", "snapshot", "pgv", check=False).stderr)
+
+    dumps = engine.log.read_text().count("dump --no-lock")
+    with serving_repository(tmp_path / "repository", before_each=before_each) as port:
+        engine.sampan("restore", "--from", f"rest:http://127.0.0.1:{port}/", "--replace", "pgv")
+    assert "is being restored" in "".join(answers)

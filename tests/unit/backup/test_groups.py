@@ -19,7 +19,8 @@ def plan(folder, **users):
             ResolvedMount(Type="bind", Source=str(path), Destination="/in", RW=":ro" not in text)
             for path, text in zip(paths, texts, strict=True)
         ]
-        found.append(DataUser(name, {PROJECT: name.rpartition("_")[0]}, mounts))
+        written = [mount.Source for mount in mounts if mount.RW]
+        found.append(DataUser(name, {PROJECT: name.rpartition("_")[0]}, mounts, written=written))
     engine = EngineData("/none", [], found)
     return plan_index(engine, list_sources(engine, BackupSettings()))
 

@@ -12,7 +12,7 @@ from pathlib import Path
 import msgspec
 from msgspec import Struct
 
-from sampan.backup.model import BackupIndex, SavedGroup
+from sampan.backup.model import SavedGroup
 from sampan.backup.output import send
 from sampan.backup.session import BackupSession
 from sampan.engine.backups.model import PauseRequest
@@ -34,14 +34,11 @@ class WriterPause(Struct, frozen=True):
 
 
 @contextmanager
-def pause_writers(
-    session: BackupSession, index: BackupIndex, group: SavedGroup
-) -> Iterator[WriterPause]:
+def pause_writers(session: BackupSession, group: SavedGroup) -> Iterator[WriterPause]:
     """Pause the group's writers. Raises Unavailable if the pause was too long or broken."""
     limit = session.settings.max_pause
     paths = [tree.path for tree in group.trees]
-    names = [name for name in index.aliases if index.find_tree(name) in group.trees]
-    request = PauseRequest(secrets.token_hex(8), paths + names, parse_duration_ns(limit) / 1e9)
+    request = PauseRequest(secrets.token_hex(8), paths, parse_duration_ns(limit) / 1e9)
     held = session.client.post_raw("/backups/pause", body=msgspec.to_builtins(request))
     answer = held.chunks()  # which closes the request when it is dropped
     with closing(held):

@@ -15,8 +15,6 @@ from sampan.engine.backups.sources import (
     EXCLUDED,
     DataSource,
     EngineData,
-    is_within,
-    list_mounted,
     list_sources,
 )
 from sampan.lib.units import human_size
@@ -32,14 +30,13 @@ def list_plan(
     """Return a row for each source, and send the warnings. `folder` is that of the backups."""
     sources = list_sources(engine, settings)
     running = [user for user in engine.users if user.is_running]
-    written = list_mounted(engine, running, is_written=True)
     measured = []
     for source in sources:
         first = FirstScan()
         is_measured = not source.lack and source.left_out in {"", EXCLUDED}
         tree = measure_source(source, is_whole=True, note=first.note) if is_measured else None
         measured.append((source, tree))
-        if tree and not source.left_out and any(is_within(path, [tree.path]) for path in written):
+        if tree and not source.left_out and any(user.writes_to(tree.path) for user in running):
             _warn_of_pause(tree, sum(first.busy.values()), folder)
     lost = KnownPlaces(folder, sources, settled).find_lost()
     own = plan_engine_files(engine)

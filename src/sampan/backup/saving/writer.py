@@ -68,8 +68,11 @@ class BackupWriter:
 
     def _find_written(self, users: list[DataUser]) -> set[str]:
         """Return the paths of the trees that the users can write to."""
-        sources = {mount.Source for user in users for mount in user.mounts if mount.RW}
-        return {tree.path for tree in map(self._index.find_tree, sources) if tree}
+        return {
+            tree.path
+            for tree in self._index.trees
+            if any(user.writes_to(tree.path) for user in users)
+        }
 
     def _select_own(self, snapshots: list[ResticSnapshot]) -> list[ResticSnapshot]:
         host = self._restic.host
@@ -143,7 +146,7 @@ class BackupWriter:
     def _pause(self, group: SavedGroup) -> Iterator[WriterPause]:
         """Pause the group's writers; in its first pause, take its containers' definitions anew."""
         names = [name for name in group.members if name in self._containers]
-        with pause_writers(self._session, self._index, group) as pause:
+        with pause_writers(self._session, group) as pause:
             is_due = names and group.name not in self._paused
             found = self._session.export(names).Containers if is_due else None
             yield pause

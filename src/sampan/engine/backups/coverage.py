@@ -4,6 +4,7 @@ import shlex
 from collections.abc import Callable
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from sampan.engine.backups.model import BackupRun, ServerSetup
 from sampan.engine.backups.results import BackupResults
@@ -15,7 +16,9 @@ from sampan.engine.backups.sources import (
     explain_idle_dumps,
     list_job_mounts,
     list_sources,
+    name_path,
 )
+from sampan.engine.containers.claims.users import PlaceUse, Uses
 from sampan.engine.containers.kinds import JOB_RUN
 from sampan.engine.containers.record import Container
 from sampan.engine.definitions.containers import describe_mount
@@ -67,7 +70,12 @@ class BackupCoverage(Collaborator, kw_only=True):
         """Return the volumes and the users of data, without those of a restore test."""
         volumes = await self.results.workers.run(self.volumes.store.list)
         containers = self.results.registry.list_all()
-        users = [_describe_user(user) for user in containers if user.kind.are_data_saved]
+        known = self.results.claims.users
+        users = [
+            _add_places(_describe_user(user), await known.list_uses(user))
+            for user in containers
+            if user.kind.are_data_saved
+        ]
         jobs = [
             JobDefinition(Name=f"job {one.job.name}", Spec=one.job.spec)
             for one in await self.results.workers.run(self.jobs.load)
@@ -76,10 +84,20 @@ class BackupCoverage(Collaborator, kw_only=True):
         return EngineData(
             str(self.results.folder.parent),
             [view(one) for one in volumes if BACKUP_TRIAL not in one.labels],
-            users + list(map(_describe_job, jobs)),
+            users + [await self._describe_job(job) for job in jobs],
             str(self.results.paths.exec_root),
             self.describe_server(),
         )
+
+    async def _describe_job(self, job: JobDefinition) -> DataUser:
+        mounts = list_job_mounts(job)
+        uses = []
+        for mount in mounts:
+            place = await self.results.claims.users.locate(volume=mount.Name, path=mount.Source)
+            if place:
+                uses.append(PlaceUse(place, mount.Destination, mount.RW))
+        user = DataUser(job.Name, read_labels(job.request.Labels), mounts, has_run=False)
+        return _add_places(user, uses)
 
     async def advise(self) -> list[Advice]:
         """Return what `status` mentions about the backups, besides the data that they lack."""
@@ -141,5 +159,7 @@ def _describe_user(container: Container) -> DataUser:
     )
 
 
-def _describe_job(job: JobDefinition) -> DataUser:
-    return DataUser(job.Name, read_labels(job.request.Labels), list_job_mounts(job), has_run=False)
+def _add_places(user: DataUser, uses: Uses) -> DataUser:
+    written = [name_path(use.place.path) for use in uses if use.is_writable]
+    read = [name_path(use.place.path) for use in uses if not use.is_writable]
+    return replace(user, written=written, read=read)

@@ -7,7 +7,7 @@ Paths are compared after their links are resolved. The functions block, but walk
 
 import os
 import re
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 
 from msgspec import Struct
@@ -27,6 +27,7 @@ from sampan.errors import InvalidArgument
 from sampan.lib.labels import BACKUP, BACKUP_DUMP, BACKUP_EXCLUDE, COMPOSE, read_labels
 from sampan.volumes.drivers import is_host_bind
 from sampan.volumes.model import ANONYMOUS_LABEL
+from sampan.volumes.places import DataPlace
 from sampan.wire.volumes import VolumeView
 
 PROJECT = f"{COMPOSE}project"
@@ -51,6 +52,7 @@ class DataUser(Struct, frozen=True):
     """A container or `job NAME`, with its creator's labels. If it `is_passing`, it has `--rm`.
 
     With `has_idle_dump` only its image has the label of a dump, which the first release obeyed.
+    `written` and `read` are the places of its mounts, as the claims on data know them.
     """
 
     name: str
@@ -61,6 +63,13 @@ class DataUser(Struct, frozen=True):
     is_running: bool = False
     has_idle_dump: bool = False
     has_long_ended: bool = False
+    written: list[str] = []
+    read: list[str] = []
+
+    def writes_to(self, path: str) -> bool:
+        """Return whether a writable mount of the user overlaps a resolved path."""
+        place = DataPlace(path, Path(path))
+        return any(place.overlaps(DataPlace(own, Path(own))) for own in self.written)
 
     @property
     def title(self) -> str:
@@ -111,6 +120,11 @@ def is_within(path: str, folders: Iterable[str]) -> bool:
     return any(f"{path}/".startswith(f"{folder.rstrip('/')}/") for folder in folders)
 
 
+def name_path(path: str | Path) -> str:
+    """Return a path as JSON can hold it; one that isn't UTF-8 gets escapes."""
+    return os.fsencode(path).decode(errors="backslashreplace")
+
+
 def is_of_system(path: str) -> bool:
     """Return whether a resolved path is a socket, device or pipe, or belongs to the system."""
     is_special = os.path.exists(path) and not (os.path.isdir(path) or os.path.isfile(path))
@@ -126,20 +140,17 @@ def find_folder(options: Mapping[str, str] | None) -> str | None:
 
 
 def list_mounted(
-    engine: EngineData, users: Iterable[DataUser], *, is_written: bool = False
+    engine: EngineData, users: Sequence[DataUser], *, is_written: bool = False
 ) -> list[str]:
     """Return the resolved paths that the users mount, or only those that they can write to.
 
     Mounts of the data root's folder or above it are left out: nothing can be hidden from these.
     """
-    folders = {volume.Name: find_folder(volume.Options) for volume in engine.volumes}
-    sources = set()
-    for user in users:
-        mounts = [mount for mount in user.mounts if mount.RW or not is_written]
-        sources |= {folders.get(mount.Name) or mount.Source for mount in mounts}
+    paths = {path for user in users for path in user.written}
+    if not is_written:
+        paths |= {path for user in users for path in user.read}
     root = os.path.realpath(engine.data_root)
-    paths = map(os.path.realpath, sources - {""})
-    return [path for path in paths if not is_within(root, [path])]
+    return sorted(path for path in paths if not is_within(root, [path]))
 
 
 def explain_idle_dumps(engine: EngineData) -> list[str]:
@@ -332,7 +343,7 @@ def _check_path(source: DataSource) -> None:
         users = ", ".join(sorted(source.users))
         source.lack = "it doesn't exist" + (f": make it, or remove {users}" if users else "")
         source.left_out = "" if source.is_needed else MISSING
-    text = os.fsencode(source.path).decode(errors="backslashreplace")
+    text = name_path(source.path)
     if text != source.path:
         source.path = text  # our records are JSON
         source.excluded = []
