@@ -320,6 +320,15 @@ def foreground(night, name):
     night.docker("run", "-d", "--rm", BUSYBOX, "false")
 
 
+def awaited(night, name):
+    """Do what docker-py does for `containers.run(..., remove=True)`."""
+    with night.running():
+        night.engine.docker("create", "--name", name, BUSYBOX, "false")
+        night.engine.call("POST", f"/containers/{name}/start")
+        night.engine.call("POST", f"/containers/{name}/wait")
+        night.engine.call("DELETE", f"/containers/{name}")
+
+
 def silenced(night, name):
     night.run(name, "exit 1", "--restart", "always", "-l", "org.sampan.alerts=Off")
     time.sleep(3)
@@ -374,7 +383,7 @@ FAULTS = [
     *(failed_job, slow_job, failed_backup, full_disk),
 ]
 WORKS = [
-    *(stops, signals, foreground, silenced, slow_start),
+    *(stops, signals, foreground, awaited, silenced, slow_start),
     *(deploys, automatic_update, good_job, backup_and_test),
 ]
 

@@ -23,6 +23,7 @@ search | registry.search:SEARCH | - | Search a registry for images
 version | system.version:VERSION | - | Show the version of client and engine
 info | system.info:INFO | - | Display system-wide information
 alerts add | recorder.alerts:ADD | - | Send alerts to a URL
+alerts dismiss | recorder.alerts:DISMISS | - | Put a problem away until it happens again
 alerts ls | recorder.alerts:LS | - | List the receivers of alerts
 alerts rm | recorder.alerts:RM | - | Remove receivers of alerts
 alerts test | recorder.alerts:TEST | - | Send a test message to the receivers

@@ -31,8 +31,11 @@ class ProblemFinding(Struct, frozen=True):
 
 
 class ProblemWatch(Struct, frozen=True):
-    """A source of findings. `name` is stored with its problems; `mended` words their end."""
+    """A source of findings. `name` is stored with its problems.
+
+    `mended` words their end; it may be a function of the subject.
+    """
 
     name: str
     find: Callable[[], Awaitable[Sequence[ProblemFinding]]]
-    mended: str = "was mended"
+    mended: str | Callable[[str], str] = "was mended"

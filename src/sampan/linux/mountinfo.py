@@ -13,6 +13,7 @@ class HostMount(Struct, frozen=True):
     shared: bool  # passes mounts on, and gets those of its peers
     slave: bool  # gets those of its master
     fstype: str = ""
+    device: str = ""  # MAJOR:MINOR, which all mounts of a file system share
 
 
 def find_mount(path: Path) -> HostMount:
@@ -30,5 +31,6 @@ def find_mount(path: Path) -> HostMount:
                 shared=any(field.startswith("shared:") for field in optional),
                 slave=any(field.startswith("master:") for field in optional),
                 fstype=fields[fields.index("-", 6) + 1],
+                device=fields[2],
             )
     return best

@@ -8,6 +8,7 @@ from msgspec.structs import replace
 
 from sampan.engine.containers import kinds
 from sampan.engine.containers.record import Container
+from sampan.engine.findings import ProblemFinding
 from sampan.lib.text.latepattern import compile_late
 from sampan.wire.recorder.commands import join_command
 from sampan.wire.recorder.records import RecordedFact
@@ -17,6 +18,8 @@ from sampan.wire.recorder.wording import format_span, tell
 CREATED, UPDATED, CHANGED, STARTED, HEALTHY = "created", "updated", "changed", "started", "healthy"
 STOPPED, FINISHED, REMOVED, OTHER, TRIAL = "stopped", "finished", "removed", "other", "trial"
 RESTARTED = "restarted"  # by its restart policy
+BOOTED = "booted"
+AWAITED = "awaited"  # a client asks for the end of a run; not recorded
 # Faults that are over when the subject has run well. `memory` ends no run; `oom` does.
 EXITED, OOM, START_FAILED, MEMORY = "exited", "oom", "start-failed", "memory"
 UNHEALTHY, UPDATE_FAILED, SWARM_FAULT = "unhealthy", "update-failed", "swarm"
@@ -29,6 +32,7 @@ CRASHES = frozenset({EXITED, OOM, START_FAILED})
 FAULTS = CRASHES | {MEMORY, UNHEALTHY, UPDATE_FAILED, SWARM_FAULT, FAILED}
 LOOP_CRASHES = 3
 RECOVERED = "recovered"  # the `Ending` of a problem whose subject runs
+DISMISSED = "dismissed"  # the `Ending` of one that its owner has put away
 QUOTING = (UNHEALTHY, UPDATE_FAILED, OVER)  # the kinds that may hold a container's output
 FAILING_CHECK = ": its health check fails"
 
@@ -47,6 +51,22 @@ class Problem(Struct, frozen=True):
     is_announced: bool = False
     ending: RecordedFact | None = None
     watch: str = ""  # whose finding it is
+    gravity: int = 0  # of its worst fault; 0: unknown
+    told: tuple[str, ...] = ()  # the `What` of each fault that was announced
+    told_s: float = 0  # the time of its last message; 0: none, or unknown
+    is_dismissed: bool = False
+
+    def is_worsened_by(self, fault: RecordedFact, *, is_down: bool) -> bool:
+        """Tell whether a further fault deserves a message of its own."""
+        if fault.Kind == FAILED:  # each part words each kind of its failures in one way
+            return fault.What not in {self.fault.What, *self.told}
+        return weigh(fault, is_down=is_down) > max(self.gravity, weigh(self.fault))
+
+    def carry_on(self) -> ProblemFinding:
+        """Return the finding that keeps this problem as it is, while its watch can't tell."""
+        fault = self.fault
+        detail = fault.Detail.removeprefix(": ")
+        return ProblemFinding(fault.Subject, fault.What, detail, fault.Command)
 
     def summarize(self, *, is_over: bool = False) -> RecordedFact:
         """Return the latest fault, worded as a crash loop if it is one."""
@@ -56,6 +76,13 @@ class Problem(Struct, frozen=True):
             what = f"{'was' if is_over else 'is'} in a crash loop ({count}): it {fault.What}"
             fault = replace(fault, Kind=CRASH_LOOP, What=what)
         return add_text(fault)
+
+
+def weigh(fault: RecordedFact, *, is_down: bool = False) -> int:
+    """Return 1 for a fault after which the service goes on, 2 if it ails, and 3 if it has ended."""
+    if is_down or fault.Kind in CRASHES:
+        return 3
+    return 1 if fault.Kind in {MEMORY, UPDATE_FAILED} else 2
 
 
 def is_update_owed(fault: RecordedFact, members: Sequence[Container]) -> bool:

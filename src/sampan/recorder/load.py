@@ -1,45 +1,18 @@
-"""Measure the containers' load and the disk's free space. Blocks.
+"""Measure the containers' load. Blocks.
 
 A look reads three files of a container's control group and its network's counters. The looks of a
 minute become one sample for each subject, with their sums and peaks.
 """
 
-import os
 import time
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
-from pathlib import Path
-
-from msgspec import Struct
 
 from sampan.engine.containers.record import Container
 from sampan.engine.containers.views.stats import read_interface_counters
 from sampan.linux.cgroup_stats import read_usage
 from sampan.linux.cgroups import CgroupLayout
 from sampan.recorder.facts import find_subject
-
-_LOW_BYTES = 10 << 30  # or a tenth of a smaller disk
-FEW_INODES = 0.02
-
-
-class DiskSpace(Struct, frozen=True):
-    free_bytes: int
-    size_bytes: int
-    free_inodes: float  # as a share of all
-
-    def is_low(self, spare_bytes: int, margin: float = 1.0) -> bool:
-        """Tell whether the disk is nearly full, even if `spare_bytes` more were freed."""
-        low_bytes = min(self.size_bytes / 10, _LOW_BYTES)
-        return (
-            self.free_bytes + spare_bytes < low_bytes * margin
-            or self.free_inodes < FEW_INODES * margin
-        )
-
-
-def measure_disk(path: Path) -> DiskSpace:
-    disk = os.statvfs(path)
-    inodes = disk.f_favail / disk.f_files if disk.f_files else 1.0
-    return DiskSpace(disk.f_bavail * disk.f_frsize, disk.f_blocks * disk.f_frsize, inodes)
 
 
 class LoadSampler:

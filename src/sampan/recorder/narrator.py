@@ -11,7 +11,7 @@ from contextlib import suppress
 from msgspec import Struct
 
 from sampan.engine.causes import HEALTH_CHECK, RESTART_POLICY, SHUTDOWN
-from sampan.engine.containers.kinds import JOB_RUN
+from sampan.engine.containers.kinds import JOB_RUN, TASK
 from sampan.engine.containers.record import HEALTH_UNHEALTHY, RETIRED, Container
 from sampan.engine.events import EngineEvent, EventNote, RunEnd
 from sampan.lib.ids import short
@@ -64,6 +64,7 @@ class FactEntry(Struct, frozen=True):
     is_quiet: bool = False
     lines: Sequence[JsonLogRecord] | None = None
     watch: str = ""  # that has found the fault
+    is_down: bool = False  # a failed update has left the service without a container that runs
 
 
 def read_version(container: Container) -> ImageVersion:
@@ -118,12 +119,18 @@ class Narrator:
             Quote=self._find_quote(note, told[0]),
             Container=facts.get_name(container),
             ContainerId=event.attributes.get("new", "") if is_update else container.id,
+            Former=_find_former(container, event),
             Command=make_command("why", subject),
         )
+        if fact.Former:
+            self._swap_image(subject, read_version(container))
         if note.end and container.kind is JOB_RUN:
             self._job_ends[subject] = fact
         return FactEntry(
-            fact, self._is_quiet(container, fact, note.end), note.end.lines if note.end else None
+            fact,
+            self._is_quiet(container, fact, note.end),
+            note.end.lines if note.end else None,
+            is_down=is_update and bool(event.attributes.get("down")),
         )
 
     def _find_quote(self, note: EventNote, kind: str) -> str:
@@ -236,6 +243,13 @@ class Narrator:
         )
 
 
+def _find_former(container: Container, event: EngineEvent) -> str:
+    """Return the subject that a lone container had before this event, if that is a `rename`."""
+    if event.action != "rename" or find_subject(container) != container.name:
+        return ""
+    return event.attributes["oldName"].removeprefix("/")
+
+
 def _word_backup(action: str, result: str) -> str:
     """Return what a backup or its test did."""
     if result == "incomplete":
@@ -245,6 +259,8 @@ def _word_backup(action: str, result: str) -> str:
 
 def _tell_note(container: Container, event: EngineEvent) -> _Told | None:
     given = event.attributes
+    if event.action == "wait" and container.kind is not TASK:  # which its node awaits
+        return facts.AWAITED, "", ""
     if event.action == "start_failed":
         reason = given["reason"].rpartition("unable to start container process: ")[2]
         return facts.START_FAILED, "failed to start", f": {clean(reason.removesuffix(': unknown'))}"

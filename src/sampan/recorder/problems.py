@@ -1,10 +1,11 @@
 """The open problems, one for each subject, and when each begins and is over. No I/O.
 
     a fault --> open --(settled)--> announced --+--> the subject has run well for the calm time
-                  ^-- further faults            +--> it was stopped or removed, and stays so
+                  ^-- a worse fault --'         +--> it was stopped or removed, and stays so
                                                 '--> a `succeeded`, for a `failed`
 
-Times here are monotonic, and begin anew with each daemon.
+A dismissed problem is hidden and silent until it ends or happens again. Times of waiting are
+monotonic, and begin anew with each daemon.
 """
 
 from collections.abc import Callable, Collection, Mapping, Sequence
@@ -22,56 +23,138 @@ from sampan.recorder.settings import RecorderSettings
 from sampan.wire.recorder.records import RecordedFact
 from sampan.wire.recorder.wording import format_span
 
+REMINDER_S = 86400
+_MOST_TOLD = 10
+
 
 class Problems:
     def __init__(self, settings: RecorderSettings) -> None:
-        self.open: dict[str, Problem] = {}
+        self.open: dict[str, Problem] = {}  # with the dismissed ones
         self._settings = settings
         self._opened_s: dict[str, float] = {}
         self._well_s: dict[str, tuple[bool, float]] = {}  # whether it runs, and since when it's so
+        self._awaited: set[str] = set()  # the containers for whose end a client has asked
+
+    def list_shown(self) -> dict[str, Problem]:
+        """Return the problems that weren't dismissed, by subject."""
+        return {key: problem for key, problem in self.open.items() if not problem.is_dismissed}
 
     def take(self, entry: FactEntry, now_s: float) -> bool:
         """Let a fact begin or change its subject's problem; return False if it is no news."""
-        fact, subject = entry.fact, entry.fact.Subject
-        problem = self.open.get(subject)
-        if problem and entry.watch and problem.fault.What == fact.What:
-            return self._refresh(problem, fact)
+        fact = entry.fact
+        if fact.Kind == facts.AWAITED:
+            self._awaited.add(fact.ContainerId)
+            return False
+        if fact.Former:
+            self._follow_rename(fact)
         if fact.Kind in facts.FAULTS and not entry.is_quiet:
-            begun = problem or Problem(fact, fact.Time, 0)
-            crashes = begun.crashes + (fact.Kind in facts.CRASHES)
-            self.open[subject] = replace(
-                begun, fault=fact, crashes=crashes, ending=None, watch=entry.watch
-            )
-            self._opened_s.setdefault(subject, now_s)
-            self._well_s.pop(subject, None)
-            # Other parts repeat a fault for as long as it lasts, and a kernel its lack of memory.
-            if not problem or fact.Kind not in {facts.FAILED, facts.MEMORY}:
-                return True
-            before = problem.fault
-            return fact.Time - before.Time > 3600 or replace(before, Time=fact.Time) != fact
+            return self._take_fault(entry, now_s)
+        problem = self.open.get(fact.Subject)
         if problem and not entry.is_quiet:
-            is_ending = fact.Kind in ({facts.SUCCEEDED} if _is_reported(problem) else ENDINGS)
-            if is_ending or (fact.Kind == facts.STARTED and not _is_reported(problem)):
-                self.open[subject] = replace(problem, ending=fact if is_ending else None)
+            self._take_change(problem, fact)
+        if fact.Kind == facts.REMOVED:
+            self._awaited.discard(fact.ContainerId)
         return fact.Kind != facts.SUCCEEDED or bool(fact.Command)
 
-    def _refresh(self, problem: Problem, fault: RecordedFact) -> bool:
-        """Keep the detail of a lasting finding up to date, and the time at which it was found."""
-        refreshed = replace(problem, fault=replace(fault, Time=problem.fault.Time), ending=None)
-        if refreshed != problem:
-            self.open[fault.Subject] = refreshed
-        return False
+    def _take_fault(self, entry: FactEntry, now_s: float) -> bool:
+        fault = entry.fact
+        subject = fault.Subject
+        known = self.open.get(subject)
+        if known and entry.watch and known.fault.What == fault.What:
+            # A lasting finding keeps the time at which it was found.
+            fault = replace(fault, Time=known.fault.Time)
+            refreshed = replace(known, fault=fault, ending=None, watch=entry.watch)
+            if refreshed != known:
+                self.open[subject] = refreshed
+            return False
+        problem = known if known and not known.is_dismissed else Problem(fault, fault.Time, 0)
+        if problem.is_announced and problem.is_worsened_by(fault, is_down=entry.is_down):
+            problem = replace(problem, is_announced=False)
+        self.open[subject] = replace(
+            problem,
+            fault=fault,
+            crashes=problem.crashes + (fault.Kind in facts.CRASHES),
+            ending=None,
+            watch=entry.watch,
+            gravity=max(problem.gravity, facts.weigh(fault, is_down=entry.is_down)),
+        )
+        if problem is not known:
+            self._opened_s[subject] = now_s
+        self._well_s.pop(subject, None)
+        # Other parts repeat a fault for as long as it lasts, and a kernel its lack of memory.
+        if not known or fault.Kind not in {facts.FAILED, facts.MEMORY}:
+            return True
+        before = known.fault
+        return fault.Time - before.Time > 3600 or replace(before, Time=fault.Time) != fault
 
-    def announce_due(self, now_s: float) -> list[RecordedFact]:
+    def _take_change(self, problem: Problem, fact: RecordedFact) -> None:
+        """Note a stop, removal, start or success of a subject that has a problem."""
+        is_removal = fact.Kind == facts.REMOVED and fact.ContainerId == problem.fault.ContainerId
+        if is_removal and self._is_awaited(problem):
+            self._forget(fact.Subject)  # the client has seen the status: it was a foreground run
+        elif fact.Kind in ({facts.SUCCEEDED} if _is_reported(problem) else ENDINGS):
+            self.open[fact.Subject] = replace(problem, ending=fact)
+        elif fact.Kind == facts.STARTED and not _is_reported(problem):
+            self.open[fact.Subject] = replace(problem, ending=None)
+
+    def _is_awaited(self, problem: Problem) -> bool:
+        """Tell whether a problem is only one exit, not yet told, that a client has waited for."""
+        is_new_exit = problem.crashes == 1 and not problem.is_announced and not problem.told_s
+        return is_new_exit and problem.fault.ContainerId in self._awaited
+
+    def _follow_rename(self, fact: RecordedFact) -> None:
+        problem = self.open.get(fact.Former)
+        if problem and problem.fault.ContainerId == fact.ContainerId:
+            self._forget(fact.Former)
+            command = facts.make_command("why", fact.Subject)
+            fault = replace(problem.fault, Subject=fact.Subject, Command=command)
+            self.open[fact.Subject] = replace(problem, fault=fault, ending=None)
+
+    def announce_due(self, now_s: float, day_time_s: float = 0) -> list[RecordedFact]:
         """Mark the problems that have settled as announced, and return them."""
         due = []
         for subject, problem in self.open.items():
             waited_s = now_s - self._opened_s.get(subject, 0)
-            is_due = _is_reported(problem) or waited_s >= self._settings.settle_s
-            if is_due and not problem.is_announced:
-                self.open[subject] = replace(problem, is_announced=True)
+            if not problem.is_announced and waited_s >= self._choose_delay_s(problem):
+                told = (*problem.told, problem.fault.What)[-_MOST_TOLD:]
+                self.open[subject] = replace(
+                    problem, is_announced=True, told=told, told_s=day_time_s
+                )
                 due.append(problem.summarize())
         return due
+
+    def _choose_delay_s(self, problem: Problem) -> float:
+        if _is_reported(problem):
+            return 0
+        if self._is_awaited(problem):  # its client may fetch logs and files before it removes it
+            return max(self._settings.settle_s, self._settings.calm_s / 5)
+        return self._settings.settle_s
+
+    def remind_due(self, day_time_s: float) -> list[RecordedFact]:
+        """Return the problems that were last told a day ago, and mark them as told now."""
+        due = []
+        for subject, problem in self.list_shown().items():
+            age_s = day_time_s - problem.told_s
+            is_unknown = not problem.told_s or age_s < 0  # an older release, or a corrected clock
+            if problem.is_announced and (is_unknown or age_s >= REMINDER_S):
+                self.open[subject] = replace(problem, told_s=day_time_s)
+                if not is_unknown:
+                    due.append(problem.summarize())
+        return due
+
+    def dismiss(self, subject: str, who: str) -> RecordedFact:
+        """Hide a problem until it next happens, and return the fact that says so."""
+        problem = self.open[subject]
+        self.open[subject] = replace(problem, is_announced=True, is_dismissed=True)
+        return RecordedFact(
+            Subject=subject,
+            Kind=facts.OVER,
+            Ending=facts.DISMISSED,
+            Time=0,
+            What="was dismissed",
+            Detail=f" by {who}",
+            Problem=problem.summarize(is_over=True),
+        )
 
     def drop_quotes(self, is_doomed: Callable[[str], bool]) -> None:
         """Remove the health checks' output of some containers, by their id."""
@@ -80,9 +163,12 @@ class Problems:
                 self.open[subject] = replace(problem, fault=facts.drop_quote(problem.fault))
 
     def end_reported(self) -> list[RecordedFact]:
-        """End the announced problems that a `succeeded` has followed; return the ends."""
-        found = [one for one in self.open.values() if one.is_announced]
-        return [self._end(one, one.ending) for one in found if _is_reported(one) and one.ending]
+        """End the announced problems that a `succeeded` has followed; return the ends to tell."""
+        ends = []
+        for problem in list(self.open.values()):
+            if problem.is_announced and _is_reported(problem) and problem.ending:
+                ends += self._end(problem, problem.ending)
+        return ends
 
     def review(
         self,
@@ -96,6 +182,7 @@ class Problems:
         `swarm` has the swarm's subjects with their faults; it is None unless this node leads.
         The problems of `held` subjects stay open.
         """
+        self._awaited &= {container.id for container in containers} | self._list_faulty()
         members = facts.group_by_subject(containers if self.open else ())
         ends = []
         for subject, problem in list(self.open.items()):
@@ -109,42 +196,48 @@ class Problems:
             if self._well_s.get(subject, (None,))[0] != is_calm:
                 self._well_s[subject] = is_calm, now_s
             if now_s - self._well_s[subject][1] >= self._settings.calm_s / (1 if is_calm else 5):
-                ends.append(self._end(problem, ending))
+                ends += self._end(problem, ending)
         return ends
+
+    def _list_faulty(self) -> set[str]:
+        return {problem.fault.ContainerId for problem in self.open.values()}
 
     def _find_ending(
         self, problem: Problem, members: Sequence[Container], swarm: Mapping[str, object] | None
     ) -> RecordedFact | None:
         """Return the fact that ends the problem if things stay as they are; None if they're bad."""
-        if any(_is_unwell(one, problem.since_s) for one in members):
+        if any(is_unwell(member, problem.since_s) for member in members):
             return None
-        fault, calm = problem.fault, format_span(self._settings.calm_s)
+        fault = problem.fault
         ending = replace(fault, Kind=facts.RECOVERED, Time=0, What="recovered", Detail="", Quote="")
-        if any(one.state.running for one in members) or fault.Subject in (swarm or ()):
-            old = " with its old version" * facts.is_update_owed(fault, members)
+        if any(member.state.running for member in members) or fault.Subject in (swarm or ()):
+            old = " with its old version" if facts.is_update_owed(fault, members) else ""
+            calm = format_span(self._settings.calm_s)
             return replace(ending, Detail=f"{old}, after {calm} without a fault")
         if problem.ending:
             return problem.ending
-        if members and all(_is_stopped(one, fault) for one in members):  # a killed daemon lost that
+        # A stop after a crash is no event, and a killed daemon may have lost one.
+        if members and all(_is_stopped(member, fault) for member in members):
             return replace(ending, Kind=facts.STOPPED, What="was found stopped")
-        is_task = any(one.kind is TASK for one in members)
+        is_task = any(member.kind is TASK for member in members)
         if swarm is None and (is_task or fault.Kind == facts.SWARM_FAULT):
-            return replace(
-                ending,
-                Kind=facts.OTHER,
-                What="was left to the swarm's leader",
-                Detail=", another node",
-            )
+            what = "was left to the swarm's leader"
+            return replace(ending, Kind=facts.OTHER, What=what, Detail=", another node")
         is_gone = is_task or not members
         return replace(ending, Kind=facts.REMOVED, What="was gone") if is_gone else None
 
-    def _end(self, problem: Problem, ending: RecordedFact) -> RecordedFact:
-        subject = ending.Subject
+    def _end(self, problem: Problem, ending: RecordedFact) -> list[RecordedFact]:
+        """Forget a problem; return the fact that tells of its end, unless it was dismissed."""
+        self._forget(ending.Subject)
+        if problem.is_dismissed:
+            return []
+        ended = problem.summarize(is_over=True)
+        return [replace(ending, Kind=facts.OVER, Ending=ending.Kind, Command="", Problem=ended)]
+
+    def _forget(self, subject: str) -> None:
         del self.open[subject]
         self._opened_s.pop(subject, None)
         self._well_s.pop(subject, None)
-        ended = problem.summarize(is_over=True)
-        return replace(ending, Kind=facts.OVER, Ending=ending.Kind, Command="", Problem=ended)
 
 
 def _is_reported(problem: Problem) -> bool:
@@ -158,10 +251,11 @@ def _is_stopped(container: Container, fault: RecordedFact) -> bool:
     return container.state.manually_stopped and not is_ours
 
 
-def _is_unwell(container: Container, since_s: float) -> bool:
+def is_unwell(container: Container, since_s: float) -> bool:
     """Tell whether a container isn't healthy, or has failed since then and wasn't replaced."""
     state = container.state
     if state.running:
-        return state.restarting or bool(state.health and state.health.status != HEALTH_HEALTHY)
+        is_healthy = state.health is None or state.health.status == HEALTH_HEALTHY
+        return state.restarting or state.paused or not is_healthy
     has_failed = state.exit_code and (state.error or state.finished_ns / NANOS >= since_s)
     return bool(has_failed) and not state.manually_stopped and container.kind is not TASK

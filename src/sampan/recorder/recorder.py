@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING
 from msgspec import field
 from msgspec.structs import replace
 
+from sampan.engine.causes import find_cause
 from sampan.engine.containers.io.logs import LogReading
 from sampan.engine.containers.record import HEALTH_UNHEALTHY, Container
 from sampan.engine.containers.verb import ContainerVerb
@@ -22,13 +23,14 @@ from sampan.engine.events import EventNote, RunEnd
 from sampan.engine.findings import ProblemFinding, ProblemWatch
 from sampan.engine.trash.store import Trash
 from sampan.engine.updates.history import ProjectHistories
-from sampan.errors import Unavailable
+from sampan.errors import InvalidArgument, NotFound, Unavailable
 from sampan.linux.cgroups import CgroupLayout
-from sampan.recorder import facts
+from sampan.recorder import disks, facts
 from sampan.recorder.alerts import Alerts
 from sampan.recorder.facts import find_subject
 from sampan.recorder.journal import RecorderJournal
-from sampan.recorder.load import FEW_INODES, DiskSpace, LoadSampler, measure_disk
+from sampan.recorder.load import LoadSampler
+from sampan.recorder.machine import MachineWatch
 from sampan.recorder.messages import make_notice
 from sampan.recorder.narrator import FactEntry
 from sampan.recorder.problems import Problems
@@ -38,14 +40,12 @@ from sampan.recorder.watching import Watches
 from sampan.runtime.task_spec import ExitStatus
 from sampan.wire.recorder.commands import join_command
 from sampan.wire.recorder.records import RecordedFact
-from sampan.wire.recorder.wording import format_bytes
 
 if TYPE_CHECKING:
     from sampan.recorder.story import Stories
 
 log = logging.getLogger(__name__)
 
-DISK = "the disk"
 GATHER_S, _PAUSE_S = 2.0, 0.1  # for ordinary notes; between two writes at least
 _NOTES_AT_ONCE = 500
 _LOOKS_IN_A_SAMPLE = 4
@@ -68,7 +68,8 @@ class Recorder(ContainerVerb, kw_only=True, dict=True):
     def __post_init__(self) -> None:
         root = self.paths.data_root
         self.journal = RecorderJournal(RecorderStore(root / "recorder.db"), self.settings)
-        self.problems, self.sampler = Problems(self.settings), LoadSampler(self.layout)
+        self.problems = Problems(self.settings)
+        self.sampler = LoadSampler(self.layout)
         self.alerts = Alerts(
             root / "alerts.json",
             self.workers,
@@ -76,7 +77,19 @@ class Recorder(ContainerVerb, kw_only=True, dict=True):
             self._hurry,
             self.read_backup_webhook,
         )
-        own = [ProblemWatch("recorder", self._find_damage, "was cleared away")]
+        shared = {name: getattr(self, name) for name in ContainerVerb.__struct_fields__}
+        opened = self.problems.open
+        self.disks = disks.DiskWatch(
+            **shared, settings=self.settings, trash=self.trash, problems=opened
+        )
+        self.machine = MachineWatch(
+            settings=self.settings, workers=self.workers, store=self.journal.store, problems=opened
+        )
+        own = [
+            ProblemWatch("recorder", self._find_damage, "was cleared away"),
+            self.disks.make_watch(),
+            self.machine.make_watch(),
+        ]
         self.watches = Watches(own, self.events.watches, self.background)
 
     async def run(self) -> None:
@@ -90,7 +103,7 @@ class Recorder(ContainerVerb, kw_only=True, dict=True):
             look_s = time.monotonic() + self.settings.look_s if is_due else look_s
             try:
                 if is_due:
-                    await self.watches.ask()
+                    await self._ask_watches()
                 await self.background.finish(self._work(looks=is_due), what="recorder")
             except Exception:  # the boundary of the task: the next time may go better
                 log.exception("recorder failed")
@@ -127,12 +140,37 @@ class Recorder(ContainerVerb, kw_only=True, dict=True):
 
     async def refresh(self) -> None:
         """Ask the watches now, and announce or end their problems."""
-        await self.flush()  # the first use of the file may find it damaged
-        await self.watches.ask()
+        await self._ask_watches()
         await self.background.finish(self._work(looks=False), what="recorder")
+
+    async def _ask_watches(self) -> None:
+        await self.background.finish(self.flush(), what="recorder")  # they read the problems
+        await self.watches.ask()
+
+    async def dismiss(self, text: str) -> RecordedFact:
+        """Put away the problem that has this subject, or these last words of it.
+
+        Raises NotFound and InvalidArgument.
+        """
+        async with self._writing:
+            await self._take_notes()
+            shown = self.problems.list_shown()
+            endings = f"/{text}", f" {text}"
+            found = [text] if text in shown else [key for key in shown if key.endswith(endings)]
+            if not found:
+                raise NotFound(f"{text} has no open problem", hint="`sampan status` lists them")
+            if found[1:]:
+                raise InvalidArgument(f"{text} may mean {' or '.join(found)}")
+            fact = self.problems.dismiss(found[0], facts.clean(find_cause().describe()))
+            fact = replace(fact, Time=time.time())
+            self.journal.add(FactEntry(fact))
+            await self._write()
+        return fact
 
     async def aclose(self) -> None:
         await self.flush()
+        with suppress(Unavailable):
+            await self.workers.run(self.machine.note_end)
         await self.workers.run(self.journal.store.close)
 
     async def forget_logs(self, identifiers: Sequence[str] | None) -> None:
@@ -156,12 +194,14 @@ class Recorder(ContainerVerb, kw_only=True, dict=True):
             await self._take_notes()
             await self._write()  # messages are made from the file
             ends = await self._look() if looks else []
-            news = self.problems.announce_due(time.monotonic())
+            news = self.problems.announce_due(time.monotonic(), time.time())
             for end in ends + self.problems.end_reported():
                 news.append(replace(end, Time=end.Time or time.time()))
                 self.journal.add(FactEntry(news[-1]))
             for fact in news:
                 await self._alert(fact)
+            for fact in self.problems.remind_due(time.time()) if looks else ():
+                await self._alert(fact, is_reminder=True)
             await self._write()
         self.alerts.deliver()
 
@@ -189,8 +229,13 @@ class Recorder(ContainerVerb, kw_only=True, dict=True):
         """Load the state. Return the containers whose end a killed daemon didn't record. Blocks."""
         with suppress(Unavailable):
             problems, messages = self.journal.load_state()
+            if full := problems.get(disks.DATA_DISK):  # older releases had no watches
+                problems[disks.DATA_DISK] = replace(full, watch=disks.WATCH)
             self.problems.open.update(problems)
             self.alerts.waiting.update(messages)
+            with suppress(Unavailable):  # a full disk
+                if reboot := self.machine.note_start():
+                    self.journal.add(FactEntry(reboot))
             return self.journal.meet(containers)
         return set()
 
@@ -213,17 +258,17 @@ class Recorder(ContainerVerb, kw_only=True, dict=True):
         if self.journal.is_behind(state):
             await self.workers.run(self.journal.write, state)
 
-    async def _alert(self, fact: RecordedFact) -> None:
+    async def _alert(self, fact: RecordedFact, *, is_reminder: bool = False) -> None:
         log.warning("%s", facts.add_text(facts.drop_quote(fact)).Text)  # nobody empties the log
         if await self.alerts.has_receivers():
-            self.alerts.put(await self.open_stories().make_message(fact))
+            self.alerts.put(await self.open_stories().make_message(fact, is_reminder=is_reminder))
 
     def open_stories(self) -> "Stories":
         from sampan.recorder.story import Stories  # only engines with something to tell load it
 
         return Stories(
             self.journal.store,
-            self.problems.open,
+            self.problems.list_shown(),
             self.logs,
             self.trash,
             self.histories,
@@ -233,12 +278,11 @@ class Recorder(ContainerVerb, kw_only=True, dict=True):
     # --- looks ------------------------------------------------------------------------------------
 
     async def _look(self) -> list[RecordedFact]:
-        """Measure load and disk, look at the swarm, and return the ends of problems."""
+        """Measure the load, look at the swarm, and return the ends of problems."""
         tasks, containers = self.live.tasks, self.registry.list_all()
         runs = [(one, tasks[one.id].spec.cgroup_path) for one in containers if one.id in tasks]
         await self.workers.run(self._measure, runs, containers)
         await self.alerts.reread()
-        self._judge_disk(await self.workers.run(measure_disk, self.paths.data_root))
         swarm = self.events.swarm_judges[-1]() if self.events.swarm_judges else None
         self._judge_swarm(swarm or {})
         held = self.watches.group_by_service()
@@ -259,17 +303,6 @@ class Recorder(ContainerVerb, kw_only=True, dict=True):
         detail = f"it lies in {files[0]}; the history, open problems and waiting alerts begin anew"
         command = join_command(["rm", *map(str, files)])
         return [ProblemFinding("the recorder's file", "was found damaged", detail, command)]
-
-    def _judge_disk(self, room: DiskSpace) -> None:
-        spare_bytes = sum(self.trash.list_measured().values())  # the trash gives way by itself
-        free = f"{format_bytes(room.free_bytes)} of {format_bytes(room.size_bytes)} were free"
-        if DISK in self.problems.open:
-            if not room.is_low(spare_bytes, margin=1.25):
-                self.events.note("problem", "close", DISK, what="had room again", detail=free)
-        elif room.is_low(spare_bytes):
-            files = ", but next to no inodes" if room.free_inodes < FEW_INODES else ""
-            detail = f"{free} in {self.paths.data_root}{files}"
-            self.events.open_problem(DISK, "was nearly full", detail, "sampan system df -v")
 
     def _judge_swarm(self, swarm: Mapping[str, RecordedFact | None]) -> None:
         """Take the swarm's faults that have lasted longer than a restart or a deploy does."""

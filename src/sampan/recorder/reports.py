@@ -15,9 +15,10 @@ from msgspec.structs import replace
 from sampan.engine.backups.coverage import BackupCoverage, BackupStatus
 from sampan.errors import Unavailable
 from sampan.recorder import facts
+from sampan.recorder.disks import measure_disk
 from sampan.recorder.facts import add_text, clean, make_command
 from sampan.recorder.forms import BACKUP
-from sampan.recorder.load import measure_disk
+from sampan.recorder.machine import describe_machine
 from sampan.recorder.recorder import Recorder
 from sampan.recorder.store import STEPS_S
 from sampan.recorder.story import DAY_S, Stories
@@ -47,7 +48,7 @@ _OF_SOME = (
 
 async def report_status(recorder: Recorder, coverage: BackupCoverage) -> EngineStatus:
     """Return what is wrong now, and what deserves a look."""
-    problems = [one.summarize() for one in recorder.problems.open.values()]
+    problems = [one.summarize() for one in recorder.problems.list_shown().values()]
     containers = recorder.registry.list()
     running = sum(bool(one.state.pid) for one in containers)
     disk = await recorder.workers.run(measure_disk, recorder.paths.data_root)
@@ -84,13 +85,16 @@ async def report_status(recorder: Recorder, coverage: BackupCoverage) -> EngineS
         DiskSize=disk.size_bytes,
         LastBackup=backups.last_good.ended_ns / 1e9 if backups and backups.last_good else 0,
         NotBackedUp=unsaved,
+        Machine=await recorder.workers.run(describe_machine, recorder.disks.describe()),
     )
 
 
 def _read_recent(stories: Stories) -> tuple[list[RecordedFact], list[RecordedFact]]:
     """Return the last day's updates and ended problems, and each subject's last failed update."""
-    kinds = facts.UPDATED, facts.OVER
-    recent = stories.read_facts("kind IN (?, ?) AND time > ?", *kinds, time.time() - DAY_S)[-100:]
+    kinds = facts.UPDATED, facts.BOOTED, facts.OVER
+    recent = stories.read_facts("kind IN (?, ?, ?) AND time > ?", *kinds, time.time() - DAY_S)[
+        -100:
+    ]
     for at, one in enumerate(recent):
         if one.Problem:  # it is over: `why` has the details
             brief = replace(one.Problem, Detail=re.split("[:,]", one.Problem.Detail)[0])

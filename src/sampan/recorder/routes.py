@@ -5,6 +5,7 @@
     GET /sampan/history/log?name=&number=             the kept lines of a run; by default the last
     GET /sampan/load?name=&since=&until=&points=      `name` repeats; without it, all subjects
     GET, POST, DELETE /sampan/alerts?id=              receivers;  POST /sampan/alerts/test?id=
+    POST /sampan/alerts/dismiss?name=                 puts a problem away
 
 Each reads after a flush, so that it knows all that has happened. Their code is loaded on demand.
 """
@@ -53,6 +54,7 @@ class RecorderRouter(Collaborator, kw_only=True):
             answer("GET /sampan/alerts", lambda _: alerts.describe()),
             answer("POST /sampan/alerts", with_body(ReceiverRequest, add), 201),
             answer("DELETE /sampan/alerts", lambda call: alerts.remove(call.text("id")), 204),
+            answer("POST /sampan/alerts/dismiss", self._dismiss),
             answer("POST /sampan/alerts/test", lambda call: alerts.test(call.text("id"))),
         ]
 
@@ -64,6 +66,14 @@ class RecorderRouter(Collaborator, kw_only=True):
         if container and (text == container.name or len(text) >= SHORT):
             return find_subject(container)
         return await recorder.workers.run(recorder.open_stories().find_subject, text)
+
+    async def _dismiss(self, call: EngineCall) -> object:
+        text = call.text("name")
+        container = self.recorder.registry.find(text) if "/" not in text else None
+        is_named = container and text == container.name
+        return await self.recorder.dismiss(
+            find_subject(container) if container and is_named else text
+        )
 
     async def _tell_status(self, _call: EngineCall) -> object:
         from sampan.recorder.reports import report_status

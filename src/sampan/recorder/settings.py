@@ -25,6 +25,11 @@ class RecorderSettings(Struct, frozen=True):
         return min(15.0, self.calm_s / 8)
 
     @property
+    def lasting_s(self) -> float:
+        """The time after which a site that fails, or a lack of memory, is a problem."""
+        return self.calm_s * 2 / 5
+
+    @property
     def settle_s(self) -> float:
         """The delay of an exit's alert, in which a crash loop shows."""
         return min(5.0, self.calm_s / 2)

@@ -4,6 +4,8 @@
     subjects   each subject's image, and its first and last sign of life
     samples    the load, summed into slots of a minute, ten minutes and an hour
     state      open problems and waiting messages
+    requests   each domain's requests, in slots like the samples
+    marks      what the watches remember: the last boot, and the sites that were once well
 
 Nothing here is needed to run a container, so every failure is an `Unavailable` that the recorder
 outlives. A file that SQLite finds damaged is moved aside, and a new one begun. No other error
@@ -52,6 +54,14 @@ CREATE TABLE state (key TEXT PRIMARY KEY, body BLOB);
 PRAGMA user_version = {VERSION};
 COMMIT
 """
+# Releases that don't know these tables leave them alone, so the version stays.
+_ADDITIONS = """
+CREATE TABLE IF NOT EXISTS marks (key TEXT PRIMARY KEY, value TEXT) WITHOUT ROWID;
+CREATE TABLE IF NOT EXISTS requests (step, slot, domain, count, errors, milliseconds,
+    PRIMARY KEY (step, slot, domain)) WITHOUT ROWID
+"""
+_ADD_REQUESTS = """INSERT INTO requests VALUES (?1, ?2 / ?1, ?3, ?4, ?5, ?6) ON CONFLICT
+    DO UPDATE SET count = count + ?4, errors = errors + ?5, milliseconds = milliseconds + ?6"""
 _ADD_RECORD = "INSERT INTO records VALUES (NULL, ?, ?, ?, ?, ?, ?, ?, ?)"
 _TOUCH = """INSERT INTO subjects VALUES (NULL, ?1, ?2, ?2, ?3) ON CONFLICT (name)
     DO UPDATE SET last = ?2, image = coalesce(?3, image)"""
@@ -121,6 +131,7 @@ class RecorderStore:
                 raise OSError("a newer Sampan has written it")  # noqa: TRY301 - closed below
             if not version:
                 self._connection.executescript(_SCHEMA)
+            self._connection.executescript(_ADDITIONS)
             reserve_log(self.path, _LOG_BYTES)
         except BaseException:
             self.close()
@@ -159,6 +170,19 @@ class RecorderStore:
         with self.using() as connection:
             connection.executemany(_TOUCH, [(name, now_s, None) for name in samples])
             connection.executemany(_ADD_SAMPLE, rows)
+
+    def add_requests(self, sums: Sequence[Row]) -> None:
+        """Add rows of a time, a domain, and its count, errors and milliseconds to their slots."""
+        with self.using() as connection:
+            for step in STEPS_S:
+                connection.executemany(_ADD_REQUESTS, [(step, *row) for row in sums])
+
+    def read_marks(self) -> dict[str, str]:
+        return dict(self.query("SELECT * FROM marks"))
+
+    def write_marks(self, marks: Mapping[str, str]) -> None:
+        with self.using() as connection:
+            connection.executemany("INSERT OR REPLACE INTO marks VALUES (?, ?)", marks.items())
 
     def delete_logs(self, is_doomed: Callable[[str], bool]) -> None:
         """Delete the kept lines of containers, by their id, and leave no trace in the files."""

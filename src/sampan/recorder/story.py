@@ -33,7 +33,7 @@ from sampan.wire.recorder.subjects import is_service
 from sampan.wire.recorder.wording import format_span
 
 DAY_S = 86400
-_MOST_FACTS, _SHOWN_LINES = 2000, 10
+_MOST_FACTS, _SHOWN_LINES, _MOST_RENAMES = 2000, 10, 5
 _MINOR = frozenset({facts.HEALTHY, facts.OVER, facts.TRIAL, facts.OTHER})
 _RETOLD = {facts.OOM: {facts.MEMORY}, facts.SUCCEEDED: ENDINGS, facts.FAILED: facts.CRASHES}
 _CHANGES = f"'{facts.UPDATED}', '{facts.CHANGED}', '{facts.UPDATE_FAILED}'"
@@ -115,7 +115,7 @@ class Stories(Collaborator):
     ) -> SubjectStory:
         """Read the facts, and the headline's cause and kept lines. Blocks."""
         try:
-            told = self.read_facts("subject = ? AND time BETWEEN ? AND ?", subject, since_s, end_s)
+            told = self._read_past(subject, since_s, end_s)
             headline = headline or choose_headline(told, since_s or min(end_s, time.time()) - DAY_S)
             context = self._read_context(headline) if headline else ""
             lines = self._read_lines(headline) if headline else []
@@ -130,6 +130,20 @@ class Stories(Collaborator):
             Facts=_drop_repetitions(told),
             Lines=lines,
         )
+
+    def _read_past(self, subject: str, since_s: float, end_s: float) -> list[RecordedFact]:
+        """Return a subject's facts, with those that it had under its names before a `rename`."""
+        condition = "subject = ? AND time BETWEEN ? AND ?"
+        told = self.read_facts(condition, subject, since_s, end_s)
+        own = told
+        for _ in range(_MOST_RENAMES):
+            renames = [fact for fact in own if fact.Former]
+            if not renames:
+                break
+            last = renames[-1]
+            own = self.read_facts(condition, last.Former, since_s, last.Time)
+            told = sorted({*own, *told}, key=lambda fact: fact.Time)
+        return [replace(fact, Subject=subject) for fact in told]
 
     def _read_context(self, headline: RecordedFact) -> str:
         """Return the last change in the day before a fault, or the end before a removal."""
@@ -179,14 +193,15 @@ class Stories(Collaborator):
         if not members and self.trash.find(last := told[-1].ContainerId):
             yield Advice("Bring it back", make_command("trash restore", short(last)))
 
-    async def make_message(self, fact: RecordedFact) -> QueuedMessage:
+    async def make_message(self, fact: RecordedFact, *, is_reminder: bool) -> QueuedMessage:
         """Return the alert for a problem that begins, or for the fact that ends one."""
         if fact.Problem:
             return make_message(fact)
         story = await self.tell(fact.Subject)
         container = self.logs.registry.find(fact.ContainerId or "/")
         is_private = container and container.own_labels.get(TRASH) == "false"
-        return make_message(fact, story.Context, () if is_private else story.Lines)
+        lines = () if is_private else story.Lines
+        return make_message(fact, story.Context, lines, is_reminder=is_reminder)
 
 
 def choose_headline(told: Sequence[RecordedFact], oldest_s: float) -> RecordedFact | None:

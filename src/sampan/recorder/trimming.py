@@ -17,6 +17,7 @@ from sampan.recorder.store import STEPS_S, RecorderStore
 
 _SHORT_LIVED_S = 600
 _SAMPLE_BYTES = 40
+_SLOTTED = ("samples", "requests")
 _EXPENDABLE = {60: 5, 600: 4, 3600: 1}  # the short slots give way before the month does
 _SIZE = "length(body) + coalesce(length(log), 0) + 200"  # with its row and its share of indexes
 _SIZES = f"""SELECT subject, size, coalesce(last - first, 0) < ?, image FROM
@@ -36,9 +37,10 @@ def expire(
         connection.execute("UPDATE records SET time = ?1 WHERE time > ?1 + 60", (now_s,))
         for step_s, kept_s in STEPS_S.items():
             slot = max(oldest_s, now_s - kept_s) // step_s
-            for side, edge in ("<", slot), (">", now_s // step_s + 1):
-                statement = f"DELETE FROM samples WHERE step = ? AND slot {side} ?"  # noqa: S608
-                connection.execute(statement, (step_s, edge))
+            for table in _SLOTTED:
+                statement = f"DELETE FROM {table} WHERE step = ? AND slot"  # noqa: S608 - constants
+                connection.execute(f"{statement} < ?", (step_s, slot))
+                connection.execute(f"{statement} > ?", (step_s, now_s // step_s + 1))
         connection.execute(
             "DELETE FROM subjects WHERE last < ? AND name NOT IN (SELECT value FROM json_each(?))",
             (oldest_s - 3600, json.dumps(list(present))),
@@ -60,11 +62,13 @@ def make_room(store: RecorderStore, settings: RecorderSettings) -> None:
 
 def _cut(connection: Connection, limit_bytes: int) -> bool:
     """Delete about a twelfth of the file; return False if there was nothing to delete."""
-    tiers = "SELECT count(*), step, min(slot), max(slot) FROM samples GROUP BY step"
-    found = connection.execute(tiers).fetchall()
+    found = []
+    for table in _SLOTTED:
+        tiers = f"SELECT count(*), step, min(slot), max(slot), ? FROM {table} GROUP BY step"  # noqa: S608
+        found += connection.execute(tiers, (table,)).fetchall()
     if sum(row[0] for row in found) * _SAMPLE_BYTES > limit_bytes // 2:
-        _, step_s, first, last = max(found, key=lambda row: row[0] * _EXPENDABLE[row[1]])
-        statement = "DELETE FROM samples WHERE step = ? AND slot <= ?"
+        _, step_s, first, last, table = max(found, key=lambda row: row[0] * _EXPENDABLE[row[1]])
+        statement = f"DELETE FROM {table} WHERE step = ? AND slot <= ?"  # noqa: S608 - constants
         return connection.execute(statement, (step_s, first + (last - first) // 4)).rowcount > 0
     subjects = json.dumps(_choose_subjects(connection))
     statement = f"SELECT id, {_SIZE} FROM records WHERE {_OF_SUBJECTS} ORDER BY id"  # noqa: S608 - constants

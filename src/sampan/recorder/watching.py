@@ -61,10 +61,8 @@ class Watches(Collaborator):
             news += [FactEntry(fault, watch=name) for fault in faults]
             lasting = {fault.Subject for fault in faults}
             for subject, problem in problems.items():
-                if problem.watch == name and subject not in lasting:
-                    end = RecordedFact(
-                        Subject=subject, Kind=facts.SUCCEEDED, Time=time.time(), What=watch.mended
-                    )
+                if problem.watch == name and subject not in lasting and not problem.ending:
+                    end = _make_end(subject, watch)
                     news.append(FactEntry(end))
         self._answered.clear()
         return news
@@ -87,3 +85,8 @@ def _make_fault(finding: ProblemFinding) -> RecordedFact:
         Detail=finding.detail and f": {clean(finding.detail, _DETAIL_LENGTH)}",
         Command=finding.command,
     )
+
+
+def _make_end(subject: str, watch: ProblemWatch) -> RecordedFact:
+    what = watch.mended if isinstance(watch.mended, str) else watch.mended(subject)
+    return RecordedFact(Subject=subject, Kind=facts.SUCCEEDED, Time=time.time(), What=what)

@@ -165,6 +165,38 @@ def test_status_answers_while_a_mounted_folder_does_not(engine, tmp_path):
     assert "a mounted folder doesn't answer" in status
 
 
+def test_a_problem_follows_a_rename_and_is_put_away_by_dismiss_or_stop(night, engine):
+    night.run("panel", "exit 3")
+    night.inbox.await_one("panel")
+    engine.docker("rename", "panel", "panel-old")
+    assert {"panel", "panel-old"} & read_problems(engine).keys() == {"panel-old"}
+    for name in ("panel", "panel-old"):
+        assert "was created" in engine.sampan("why", name).stdout
+
+    engine.sampan("alerts", "dismiss", "panel-old")
+    engine.restart()
+    assert "panel-old" not in read_problems(engine)
+    assert "has no open problem" in engine.sampan("alerts", "dismiss", "nobody", check=False).stderr
+    engine.docker("start", "panel-old")
+    night.inbox.await_one("panel-old")
+    engine.docker("stop", "panel-old")
+    assert "stopped" in night.inbox.await_one("panel-old", "resolved")["text"]
+
+
+def test_a_second_disk_is_watched(night, engine, tmp_path):
+    libc.mount("media", tmp_path, "tmpfs", 0, "size=8m")
+    try:
+        (tmp_path / "photos").mkdir()
+        engine.start_idle("gallery", "-v", f"{tmp_path}/photos:/photos")
+        (tmp_path / "film").write_bytes(bytes(7900 << 10))
+        assert "of 8 MB were free" in night.inbox.await_one(f"disk {tmp_path}")["text"]
+        assert f"of 8 MB in {tmp_path}" in engine.sampan("status", check=False).stdout
+        (tmp_path / "film").unlink()
+        assert "had room again" in night.inbox.await_one(f"disk {tmp_path}", "resolved")["text"]
+    finally:
+        libc.umount2(tmp_path, libc.MNT_DETACH)
+
+
 def test_messages_wait_for_the_receiver_across_a_killed_daemon(night, engine):
     night.inbox.status = 503
     night.run("waits", "exit 9")

@@ -102,3 +102,66 @@ def test_a_wrong_setting_is_refused_by_name(setting):
 def test_settings_are_read_as_people_write_them():
     assert parse_recording({"keep": "7 days", "max": "20MB"}).keep_s == 7 * 86400
     assert parse_recording({"keep": "0"}).keep_s == 0
+
+
+def list_announced(problems, *entries):
+    """Return what is announced after each of the facts."""
+    found = []
+    for entry in entries:
+        problems.take(entry if isinstance(entry, FactEntry) else FactEntry(entry), 0)
+        found.append([due.What for due in problems.announce_due(999, 1000)])
+    return found
+
+
+def test_a_worse_problem_is_a_new_message_and_a_lesser_one_is_none():
+    kinds = "update-failed", "memory", "unhealthy", "exited", "unhealthy", "oom"
+    told = list_announced(make_problems(), *(fact(kind, what=kind) for kind in kinds))
+    assert told == [["update-failed"], [], ["unhealthy"], ["exited"], [], []]
+    down = FactEntry(fact("update-failed"), is_down=True)
+    assert list_announced(make_problems(), fact("update-failed"), down) == [["did"], ["did"]]
+
+
+def test_each_kind_of_a_parts_failures_is_told_once():
+    words = "was left incomplete", "was left incomplete", "failed", "was left incomplete"
+    told = list_announced(make_problems(), *(fact("failed", what=what) for what in words))
+    assert told == [["was left incomplete"], [], ["failed"], []]
+
+
+def test_an_open_problem_is_repeated_once_a_day_unless_it_is_dismissed():
+    problems = make_problems()
+    list_announced(problems, fact("exited"))
+    hours = [hour for hour in range(60) if problems.remind_due(1000 + hour * 3600)]
+    assert hours == [24, 48]
+    problems.dismiss("box", "root")
+    assert (problems.list_shown(), problems.remind_due(10**7)) == ({}, [])
+    assert list_announced(problems, fact("exited")) == [["did"]]
+    assert list(problems.list_shown()) == ["box"]
+
+
+def test_a_dismissed_finding_stays_away_while_it_lasts_and_ends_in_silence():
+    problems = make_problems()
+    found = FactEntry(fact("failed"), watch="disks")
+    list_announced(problems, found)
+    problems.dismiss("box", "root")
+    assert list_announced(problems, found, fact("succeeded")) == [[], []]
+    assert problems.end_reported() == []
+    assert list_announced(problems, found) == [["did"]]
+
+
+@pytest.mark.parametrize(
+    ("members", "held"), [([RUNS], ["box"]), ([container(state=RunState(1, paused=True))], [])]
+)
+def test_time_alone_resolves_nothing(members, held):
+    problems = make_problems("exited")
+    problems.announce_due(5)
+    assert [problems.review(members, None, now_s, held) for now_s in (10, 9999)] == [[], []]
+
+
+@pytest.mark.parametrize("kinds", ["awaited exited", "exited awaited"])
+@pytest.mark.parametrize("is_removed", [True, False])
+def test_an_awaited_run_is_a_problem_only_if_it_stays(kinds, is_removed):
+    problems = make_problems(*kinds.split())
+    assert problems.announce_due(30) == []
+    if is_removed:
+        problems.take(FactEntry(fact("removed")), 30)
+    assert len(problems.announce_due(60)) == len(problems.open) == (not is_removed)

@@ -33,10 +33,12 @@ from sampan.rpc import jobs
 from sampan.rpc.jobs import JobInfo, JobRun, JobSpec, RunCause, RunExitCode
 from sampan.wire import codec
 from sampan.wire.containers import CreateRequest
+from sampan.wire.recorder.wording import format_span
 
 log = logging.getLogger(__name__)
 
 RETRY_NS = 5 * NANOS  # after a failure of the disk
+OVERRUN_NS = 120 * NANOS  # past the next run's time, after which a run is a problem
 
 
 class JobMeans(ContainerVerb, kw_only=True):
@@ -74,6 +76,7 @@ class JobRunner:
         self._changed = asyncio.Event()  # replaced each time that it is set
         self._is_left_over = self.is_running  # the run in flight is an earlier daemon's
         self._began_ns: int | None = None  # that run's start, by the monotonic clock
+        self._overrun = ""  # the id of the last run that was reported for lasting too long
 
     @property
     def job(self) -> JobInfo:
@@ -268,6 +271,7 @@ class JobRunner:
         elif left_ns <= 0:
             await self._decide_end(jobs.TIMED_OUT)
         else:  # a restart that is called off wakes nobody
+            self._note_overrun()
             pause_ns = min(left_ns, NANOS) if state.restarting else left_ns
             await self._sleep(pause_ns, means.live.wait_for_exit(identifier))
 
@@ -295,19 +299,31 @@ class JobRunner:
             await self._commit(self.record, latest_run=run, next_fire_at_nano=due_ns)
         log.info(fields("job.ended", name=self.job.name, run=run.iteration, state=ending))
 
-    def _note_outcome(self, ending: str) -> None:
-        """Tell the recorder how the run went; a cancelled one neither fails nor succeeds."""
-        run, facts = self.run, {"container": self.run.container_id}
+    def _note_overrun(self) -> None:
+        """Tell the recorder once that the run in flight keeps the next one from starting."""
+        now_ns = self._means.clock.now_ns()
+        if 0 < self.job.next_fire_at_nano < now_ns - OVERRUN_NS and self._overrun != self.run.id:
+            self._overrun = self.run.id
+            age = format_span((now_ns - self.run.started_at_nano) / NANOS)
+            detail = f"the run before has gone on for {age}; `sampan job cancel` ends it"
+            self._note("open", what="was passed over", detail=detail)
+
+    def _note(self, action: str, **facts: str) -> None:
         labels = codec.decode(self.spec.container_spec, CreateRequest).Labels
         facts["alerts"] = read_labels({**self.spec.labels, **(labels or {})}).get(ALERTS, "")
-        facts["error"] = run.error
+        facts["container"] = self.run.container_id
+        self._means.events.note("job", action, self.job.name, None, **facts)
+
+    def _note_outcome(self, ending: str) -> None:
+        """Tell the recorder how the run went; a cancelled one neither fails nor succeeds."""
+        run = self.run
+        facts = {"error": run.error}
         if ending == jobs.TIMED_OUT:
             facts["error"] = f"it ran longer than its limit of {self.spec.timeout_seconds} s"
         elif run.exit_code and run.exit_code.value:
             facts["status"] = str(run.exit_code.value)
         if ending != jobs.CANCELLED:
-            action = "close" if ending == jobs.SUCCEEDED else "open"
-            self._means.events.note("job", action, self.job.name, None, **facts)
+            self._note("close" if ending == jobs.SUCCEEDED else "open", **facts)
 
     async def _erase(self) -> None:
         means, store = self._means, self._means.store

@@ -24,6 +24,7 @@ class RecordedFact(Wire, frozen=True, kw_only=True):
     Quote: str = ""  # the part of `Detail` that a container has written
     Container: str = ""
     ContainerId: str = ""
+    Former: str = ""  # the subject before a `rename`
     Command: str = ""  # that helps
     Since: float = 0.0
     Problem: "RecordedFact | None" = None  # that a fact of the kind `over` ends
@@ -39,8 +40,28 @@ class Advice(Wire, frozen=True):
     Command: str = ""
 
 
+class DiskView(Wire, frozen=True):
+    """A file system that containers may write to. `Subject` is that of its problems."""
+
+    Subject: str
+    Path: str
+    Free: int
+    Size: int
+
+
+class MachineView(Wire, frozen=True, kw_only=True):
+    """`Load` is the last minute's load average. The data root's disk comes first."""
+
+    Cores: int
+    Load: float
+    MemoryAvailable: int
+    MemorySize: int
+    Booted: float
+    Disks: list[DiskView]
+
+
 class EngineStatus(Wire, frozen=True, kw_only=True):
-    """`Recent` has the last day's updates and ended problems; `LastBackup` is 0 for none."""
+    """`Recent` has the last day's updates, reboots and ended problems; `LastBackup` is 0 for none."""
 
     Problems: list[RecordedFact]
     Advice: list[Advice]
@@ -51,6 +72,7 @@ class EngineStatus(Wire, frozen=True, kw_only=True):
     DiskSize: int
     LastBackup: float
     NotBackedUp: list[str]
+    Machine: MachineView | None = None
 
 
 class SubjectStory(Wire, frozen=True, kw_only=True):

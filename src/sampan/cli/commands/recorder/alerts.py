@@ -1,4 +1,4 @@
-"""`alerts add | ls | rm | test`."""
+"""`alerts add | ls | rm | test | dismiss`."""
 
 import sys
 
@@ -59,6 +59,11 @@ def run_test(context: Context, _flags: Flags, names: list[str]) -> int:
     return int(any(one["Error"] for one in tried))
 
 
+def run_dismiss(context: Context, _flags: Flags, words: list[str]) -> None:
+    fact = ask_recorder(context, "POST", "alerts/dismiss", [("name", " ".join(words))])
+    context.say(f"The problem of {fact['Subject']} is put away until it happens again.")
+
+
 ADD = Command(
     run_add,
     "[OPTIONS] URL",
@@ -77,3 +82,9 @@ LS = Command(
 )
 RM = Command(run_rm, "ID|URL [ID|URL...]")
 TEST = Command(run_test, "[ID]")
+DISMISS = Command(
+    run_dismiss,
+    "NAME [NAME...]",
+    description="Put a problem away until it happens again: `status` no longer shows it, and no\n"
+    "reminder comes. The words are its name as `status` prints it: shop/web, or the backup.",
+)

@@ -77,15 +77,35 @@ def _list_recent(recent: list[dict[str, Any]]) -> str:
     return text and f"In the last 24 hours\n{text}"
 
 
+def _list_machine(status: dict[str, Any]) -> str:
+    """Return the lines about the machine's load, memory and disks."""
+    free = f"{format_bytes(status['DiskFree'])} free of {format_bytes(status['DiskSize'])}"
+    machine = status.get("Machine")
+    if not machine:  # an older engine
+        return f"Disk         {free}\n"
+    cores = f"{machine['Cores']} core{'s' if machine['Cores'] > 1 else ''}"
+    uptime = format_span(time.time() - machine["Booted"])
+    available = format_bytes(machine["MemoryAvailable"])
+    lines = [
+        f"Machine      load {machine['Load']:.2f} on {cores}, up for {uptime}",
+        f"Memory       {available} available of {format_bytes(machine['MemorySize'])}",
+        f"Disk         {free}",
+    ]
+    for disk in machine["Disks"][1:]:
+        free = f"{format_bytes(disk['Free'])} free of {format_bytes(disk['Size'])}"
+        lines.append(f"             {free} in {disk['Path']}")
+    return "\n".join([*lines, ""])
+
+
 def run_status(context: Context, flags: Flags, _arguments: list[str]) -> int:
     status = ask_recorder(context, "GET", "status", [])
     if not print_document(context, flags, status):
         advice = [_point(paint("!", _YELLOW), x["Text"], x["Command"]) for x in status["Advice"]]
-        last_s, free, size = status["LastBackup"], status["DiskFree"], status["DiskSize"]
+        last_s = status["LastBackup"]
         backup = f"{format_span(time.time() - last_s)} ago, {format_moment(last_s)}"
         figures = (
             f"Containers   {status['Running']} running, {status['Stopped']} stopped\n"
-            f"Disk         {format_bytes(free)} free of {format_bytes(size)}\n"
+            f"{_list_machine(status)}"
             f"Last backup  {backup if last_s else 'none'}\n"
         )
         parts = [_list_problems(status["Problems"]), _list_recent(status["Recent"])]
