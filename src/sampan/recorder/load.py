@@ -44,6 +44,13 @@ class LoadSampler:
             look = tuple(0 if one == float("inf") else round(one) for one in sums)
             self._looks.setdefault(subject, []).append(look)
 
+    def note_limit_reached(self, container: Container) -> None:
+        """Count a container's memory limit as a look: the kernel has seen that peak."""
+        limit_kb = container.host.Memory // 1024
+        looks = self._looks.setdefault(find_subject(container), [])
+        _, sum_of_limits_kb, *rates = looks[-1] if looks else (0, limit_kb, 0, 0, 0)
+        looks.append((limit_kb, sum_of_limits_kb, *rates))
+
     def take_samples(self) -> Mapping[str, tuple[int, ...]]:
         """Return each subject's sample of the looks since the last call."""
         samples = {}

@@ -10,7 +10,7 @@ import logging
 import time
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, cast
 
 from msgspec import field
 from msgspec.structs import replace
@@ -18,12 +18,13 @@ from msgspec.structs import replace
 from sampan.engine.causes import find_cause
 from sampan.engine.containers.io.logs import LogReading
 from sampan.engine.containers.record import HEALTH_UNHEALTHY, Container
-from sampan.engine.containers.verb import ContainerVerb
+from sampan.engine.containers.verb import ContainerVerb, Shared
 from sampan.engine.events import EventNote, RunEnd
 from sampan.engine.findings import ProblemFinding, ProblemWatch
 from sampan.engine.trash.store import Trash
 from sampan.engine.updates.history import ProjectHistories
 from sampan.errors import InvalidArgument, NotFound, Unavailable
+from sampan.lib.labels import DOMAIN
 from sampan.linux.cgroups import CgroupLayout
 from sampan.recorder import disks, facts
 from sampan.recorder.alerts import Alerts
@@ -42,11 +43,13 @@ from sampan.wire.recorder.commands import join_command
 from sampan.wire.recorder.records import RecordedFact
 
 if TYPE_CHECKING:
+    from sampan.recorder.sites.watch import SiteWatch
     from sampan.recorder.story import Stories
 
 log = logging.getLogger(__name__)
 
 GATHER_S, _PAUSE_S = 2.0, 0.1  # for ordinary notes; between two writes at least
+_SITES = "sites"  # the name of their watch
 _NOTES_AT_ONCE = 500
 _LOOKS_IN_A_SAMPLE = 4
 
@@ -63,6 +66,7 @@ class Recorder(ContainerVerb, kw_only=True, dict=True):
     _writing: asyncio.Lock = field(default_factory=asyncio.Lock)
     _is_restored: bool = False
     _looks: int = 0
+    _sites: "SiteWatch | None" = None  # made for the first domain
     _swarm_since_s: dict[str, float] = field(default_factory=dict)
 
     def __post_init__(self) -> None:
@@ -77,10 +81,9 @@ class Recorder(ContainerVerb, kw_only=True, dict=True):
             self._hurry,
             self.read_backup_webhook,
         )
-        shared = {name: getattr(self, name) for name in ContainerVerb.__struct_fields__}
         opened = self.problems.open
         self.disks = disks.DiskWatch(
-            **shared, settings=self.settings, trash=self.trash, problems=opened
+            **self._get_shared(), settings=self.settings, trash=self.trash, problems=opened
         )
         self.machine = MachineWatch(
             settings=self.settings, workers=self.workers, store=self.journal.store, problems=opened
@@ -89,8 +92,12 @@ class Recorder(ContainerVerb, kw_only=True, dict=True):
             ProblemWatch("recorder", self._find_damage, "was cleared away"),
             self.disks.make_watch(),
             self.machine.make_watch(),
+            ProblemWatch(_SITES, self._find_outages, self._word_outages_end),
         ]
         self.watches = Watches(own, self.events.watches, self.background)
+
+    def _get_shared(self) -> Shared:
+        return cast("Shared", {name: getattr(self, name) for name in Shared.__annotations__})
 
     async def run(self) -> None:
         """Record and alert until cancelled."""
@@ -171,6 +178,8 @@ class Recorder(ContainerVerb, kw_only=True, dict=True):
         await self.flush()
         with suppress(Unavailable):
             await self.workers.run(self.machine.note_end)
+        if self._sites:
+            self._sites.log.close()
         await self.workers.run(self.journal.store.close)
 
     async def forget_logs(self, identifiers: Sequence[str] | None) -> None:
@@ -214,7 +223,10 @@ class Recorder(ContainerVerb, kw_only=True, dict=True):
         batch = [notes.popleft() for _ in range(len(notes))]
         for entry in await self.workers.run(self.journal.narrate, batch) if batch else ():
             self._take(entry)
-        for event in (note.event for note in batch):
+        for note in batch:
+            event = note.event
+            if note.container and note.end and note.end.status.oom_at_limit:
+                self.sampler.note_limit_reached(note.container)
             if event.type == "backup" and "error" in event.attributes:
                 notice = make_notice(event.attributes["error"], event.action, event.actor_id)
                 await self.alerts.put_backup_failure(notice)
@@ -285,7 +297,10 @@ class Recorder(ContainerVerb, kw_only=True, dict=True):
         await self.alerts.reread()
         swarm = self.events.swarm_judges[-1]() if self.events.swarm_judges else None
         self._judge_swarm(swarm or {})
-        held = self.watches.group_by_service()
+        held = set(self.watches.group_by_service())
+        if sites := await self._open_sites():
+            await sites.look()
+            held |= sites.list_ailing()
         return self.problems.review(self.registry.list_all(), swarm, time.monotonic(), held)
 
     def _measure(self, runs: list[tuple[Container, str]], containers: Sequence[Container]) -> None:
@@ -295,6 +310,30 @@ class Recorder(ContainerVerb, kw_only=True, dict=True):
             if self._looks % _LOOKS_IN_A_SAMPLE == 0:
                 self.journal.add_samples(self.sampler.take_samples())
             self.journal.expire(containers)
+
+    async def _open_sites(self) -> "SiteWatch | None":
+        """Return the sites' watch, once there has been a domain or a problem of one."""
+        if self._sites is None:
+            has_domain = any(DOMAIN in container.own_labels for container in self.registry.list())
+            if has_domain or self._list_site_problems():
+                from sampan.recorder.sites.watch import open_site_watch
+
+                self._sites = await open_site_watch(
+                    self._get_shared(), self.settings, self.journal.store, self.problems.open
+                )
+        return self._sites
+
+    def _list_site_problems(self) -> list[facts.Problem]:
+        return [problem for problem in self.problems.open.values() if problem.watch == _SITES]
+
+    async def _find_outages(self) -> list[ProblemFinding]:
+        if self._sites is None:
+            return [problem.carry_on() for problem in self._list_site_problems()]
+        return self._sites.find()
+
+    def _word_outages_end(self, subject: str) -> str:
+        assert self._sites is not None  # until then, each problem is carried on
+        return self._sites.word_end(subject)
 
     async def _find_damage(self) -> list[ProblemFinding]:
         files = await self.workers.run(self.journal.store.list_damaged)

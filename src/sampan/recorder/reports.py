@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from sampan.engine.backups.coverage import BackupCoverage, BackupStatus
 from sampan.errors import Unavailable
-from sampan.recorder import facts
+from sampan.recorder import facts, traffic
 from sampan.recorder.disks import measure_disk
 from sampan.recorder.facts import add_text, clean, make_command
 from sampan.recorder.forms import BACKUP
@@ -168,6 +168,23 @@ async def report_load(
     for name, *point in rows:
         found.setdefault(name, []).append(LoadPoint(*point))
     series = [
-        LoadSeries(key, [one.name for one in members[key]], found[key]) for key in sorted(found)
+        LoadSeries(subject, [member.name for member in members[subject]], found[subject])
+        for subject in sorted(found)
     ]
+    times = range(first_s, int(until_s) + 1, step_s)
+    for at, load in enumerate(series if subjects else ()):
+        names = traffic.list_names(load.Subject, members[load.Subject])
+        stories = recorder.open_stories()
+        series[at] = await recorder.workers.run(_add_traffic, stories, load, names, times, slot_s)
     return LoadReport(first_s, int(until_s), step_s, series)
+
+
+def _add_traffic(
+    stories: Stories, load: LoadSeries, names: Sequence[str], times: range, slot_s: int
+) -> LoadSeries:
+    """Return a subject's load with its domains' requests and its deploys. Blocks."""
+    requests = [traffic.read_series(stories.store, name, times, slot_s) for name in names]
+    condition = "subject = ? AND kind IN (?, ?) AND time BETWEEN ? AND ?"
+    kinds = facts.CREATED, facts.UPDATED
+    deploys = stories.read_facts(condition, load.Subject, *kinds, times.start, times.stop)
+    return replace(load, Requests=requests, Deploys=[fact.Time for fact in deploys])

@@ -1,7 +1,8 @@
 """The recorder's routes. wire/recorder/records.py has their answers.
 
     GET /sampan/status;  GET /sampan/subjects
-    GET /sampan/history?name=&since=&until=&limit=    a story with its last `limit` facts
+    GET /sampan/history?name=&since=&until=&limit=    a story with its last `limit` facts;
+                                                      with `near=1` also for a misspelt name
     GET /sampan/history/log?name=&number=             the kept lines of a run; by default the last
     GET /sampan/load?name=&since=&until=&points=      `name` repeats; without it, all subjects
     GET, POST, DELETE /sampan/alerts?id=              receivers;  POST /sampan/alerts/test?id=
@@ -18,6 +19,7 @@ from aiohttp import web
 from msgspec.structs import replace
 
 from sampan.engine.backups.coverage import BackupCoverage
+from sampan.engine.domains.targets import list_domains
 from sampan.engine.events import EngineEvent
 from sampan.errors import InvalidArgument, Unavailable
 from sampan.lib.ids import SHORT
@@ -65,7 +67,15 @@ class RecorderRouter(Collaborator, kw_only=True):
         container = recorder.registry.find(text) if "/" not in text else None
         if container and (text == container.name or len(text) >= SHORT):
             return find_subject(container)
-        return await recorder.workers.run(recorder.open_stories().find_subject, text)
+        from sampan.recorder.names import look_up
+
+        problems = recorder.problems.list_shown()
+        if serving := [
+            member for member in recorder.registry.list() if text in list_domains(member)
+        ]:
+            troubled = (subject for subject in problems if subject.endswith(f" {text}"))
+            return next(troubled, find_subject(serving[0]))
+        return await recorder.workers.run(look_up, recorder.journal.store, problems, text)
 
     async def _dismiss(self, call: EngineCall) -> object:
         text = call.text("name")
@@ -87,9 +97,19 @@ class RecorderRouter(Collaborator, kw_only=True):
         return call.reply_plain(await list_subjects(self.recorder))
 
     async def _tell_story(self, call: EngineCall) -> object:
-        subject = await self._find_subject(call.text("name"))
+        from sampan.recorder.names import NothingRecorded
+
+        is_guess = False
+        try:
+            subject = await self._find_subject(call.text("name"))
+        except NothingRecorded as lack:
+            if not (lack.nearest and call.flag("near")):
+                raise
+            subject = await self._find_subject(lack.nearest)
+            is_guess = True
         story = await self.recorder.open_stories().tell(subject, *_read_span(call))
-        return replace(story, Facts=story.Facts[-max(1, call.integer("limit") or 200) :])
+        limit = max(1, call.integer("limit") or 200)
+        return replace(story, Facts=story.Facts[-limit:], IsGuess=is_guess)
 
     async def _read_log(self, call: EngineCall) -> object:
         name, number = call.text("name"), min(abs(call.integer("number") or 0), 2**62)
@@ -97,13 +117,21 @@ class RecorderRouter(Collaborator, kw_only=True):
         return await self.recorder.workers.run(read, await self._find_subject(name), name, number)
 
     async def _send_load(self, call: EngineCall) -> web.Response:
+        from sampan.recorder.names import list_services
         from sampan.recorder.reports import report_load
 
         since_s, until_s = _read_span(call)
         points = call.integer("points") or 60
         if not 0 < points <= _MOST_POINTS:
             raise InvalidArgument(f"points must be between 1 and {_MOST_POINTS}")
-        subjects = [await self._find_subject(name) for name in call.texts("name")]
+        subjects = []
+        for name in call.texts("name"):
+            subject = await self._find_subject(name)
+            if subject.endswith("/"):
+                store = self.recorder.journal.store
+                subjects += await self.recorder.workers.run(list_services, store, subject)
+            else:
+                subjects.append(subject)
         until_s = until_s or time.time()
         span_s = since_s if call.text("since") else until_s - 3600, until_s
         return call.reply_plain(await report_load(self.recorder, subjects, span_s, points))

@@ -8,6 +8,8 @@ import re
 import time
 import zlib
 from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
+from itertools import chain
 
 import msgspec
 from msgspec.structs import replace
@@ -18,13 +20,13 @@ from sampan.engine.containers.views.parts import format_status
 from sampan.engine.findings import ProblemFinding
 from sampan.engine.trash.store import Trash
 from sampan.engine.updates.history import ProjectHistories
-from sampan.errors import InvalidArgument, NotFound, Unavailable
+from sampan.errors import NotFound, Unavailable
 from sampan.lib.go.gotime import now_ns
 from sampan.lib.ids import short
 from sampan.lib.labels import TRASH
 from sampan.lib.structs import Collaborator
 from sampan.lib.units import NANOS
-from sampan.recorder import facts
+from sampan.recorder import facts, names, traffic
 from sampan.recorder.facts import ENDINGS, Problem, add_text, clean, find_subject, make_command
 from sampan.recorder.messages import QueuedMessage, make_message
 from sampan.recorder.store import RecorderStore, decode_row
@@ -39,12 +41,6 @@ _RETOLD = {facts.OOM: {facts.MEMORY}, facts.SUCCEEDED: ENDINGS, facts.FAILED: fa
 _CHANGES = f"'{facts.UPDATED}', '{facts.CHANGED}', '{facts.UPDATE_FAILED}'"
 _CONTEXTS = {facts.REMOVED: f"'{facts.STOPPED}', '{facts.FINISHED}'", facts.UPDATE_FAILED: "''"}
 _COLOURS = re.compile(r"\x1b\[[0-9;?]*[A-Za-z]")
-_SEARCHES = (  # for a subject: by its name, the name's last word, or one of its containers
-    "SELECT name FROM subjects WHERE name = ?1",
-    "SELECT name FROM subjects WHERE substr(name, -length(?1) - 1) IN ('/' || ?1, ' ' || ?1)",
-    """SELECT DISTINCT subject FROM records
-    WHERE name = ?1 OR (length(?1) > 3 AND substr(container, 1, length(?1)) = ?1)""",
-)
 
 
 class Stories(Collaborator):
@@ -54,18 +50,6 @@ class Stories(Collaborator):
     trash: Trash
     histories: ProjectHistories
     findings: Mapping[str, Sequence[ProblemFinding]]  # by the subjects that they concern
-
-    def find_subject(self, text: str) -> str:
-        """Return the subject of a name or an id. Raises NotFound and InvalidArgument. Blocks."""
-        if text in self.problems:
-            return text
-        for statement in _SEARCHES:
-            found: list[str] = sorted(name for (name,) in self.store.query(statement, text))
-            if found[1:]:
-                raise InvalidArgument(f"{text} may mean {' or '.join(found[:10])}")
-            if found:
-                return found[0]
-        raise NotFound(f"nothing is recorded about {text}", hint="`sampan status` names problems")
 
     def read_facts(self, condition: str, *values: object) -> list[RecordedFact]:
         """Return the newest facts that meet a condition in SQL, oldest first. Blocks."""
@@ -94,7 +78,10 @@ class Stories(Collaborator):
 
     async def tell(self, subject: str, since_s: float = 0, until_s: float = 0) -> SubjectStory:
         """Return the story between two moments; `until_s` 0 is now."""
-        problem, end_s = self.problems.get(subject), until_s or 1e18
+        if subject.endswith("/"):
+            return await self._tell_project(subject, since_s, until_s)
+        problem = self.problems.get(subject)
+        end_s = until_s or 1e18
         is_open = problem and since_s <= problem.fault.Time <= end_s
         headline = problem.summarize() if problem and is_open else None
         story = await self.logs.workers.run(self._read_story, subject, headline, since_s, end_s)
@@ -102,6 +89,11 @@ class Stories(Collaborator):
         states = [format_status(one.state, now_ns()) for one in members if not one.succession]
         if is_service(subject):
             story = replace(story, Now=", ".join(states[:4]) or "no container on this machine")
+        if domains := traffic.list_names(subject, members):
+            asked = self.store, domains, story.Facts, min(end_s, time.time())
+            with suppress(Unavailable):
+                sums = await self.logs.workers.run(traffic.sum_requests, *asked)
+                story = replace(story, Requests=sums)
         if (headline := story.Headline) is None:
             return story
         texts, live = story.Lines, self.logs.registry.find(headline.ContainerId or "/")
@@ -110,10 +102,25 @@ class Stories(Collaborator):
         lines = [clean(_COLOURS.sub("", text)) for text in texts[-_SHOWN_LINES:]]
         return replace(story, Lines=lines, Advice=list(self._advise(story, headline, members)))
 
+    async def _tell_project(self, project: str, since_s: float, until_s: float) -> SubjectStory:
+        """Return the story of the project's most troubled service, with the facts of all."""
+        subjects = await self.logs.workers.run(names.list_services, self.store, project)
+        stories = [await self.tell(subject, since_s, until_s) for subject in subjects]
+        told = chain.from_iterable(story.Facts for story in stories)
+        states = [f"{story.Subject.removeprefix(project)}: {story.Now}" for story in stories]
+        return replace(
+            max(stories, key=_rank, default=SubjectStory(Subject=project)),
+            Subject=project.removesuffix("/"),
+            Now="; ".join(states),
+            Facts=sorted(told, key=lambda fact: fact.Time),
+            Requests=list(chain.from_iterable(story.Requests for story in stories)),
+        )
+
     def _read_story(
         self, subject: str, headline: RecordedFact | None, since_s: float, end_s: float
     ) -> SubjectStory:
         """Read the facts, and the headline's cause and kept lines. Blocks."""
+        is_open = headline is not None
         try:
             told = self._read_past(subject, since_s, end_s)
             headline = headline or choose_headline(told, since_s or min(end_s, time.time()) - DAY_S)
@@ -126,6 +133,8 @@ class Stories(Collaborator):
         return SubjectStory(
             Subject=subject,
             Headline=headline and add_text(headline),
+            IsOpen=is_open,
+            Over=None if is_open or not headline else _find_end(told, headline),
             Context=context,
             Facts=_drop_repetitions(told),
             Lines=lines,
@@ -204,6 +213,17 @@ class Stories(Collaborator):
         return make_message(fact, story.Context, lines, is_reminder=is_reminder)
 
 
+def _rank(story: SubjectStory) -> tuple[bool, bool, float]:
+    headline = story.Headline
+    return story.IsOpen, bool(headline and headline.Since), headline.Time if headline else 0
+
+
+def _find_end(told: Sequence[RecordedFact], headline: RecordedFact) -> RecordedFact | None:
+    """Return the fact that ends the problem which is the headline, if it is one."""
+    ends = (fact for fact in told if fact.Problem and fact.Problem.Time >= headline.Time)
+    return next(ends, None) if headline.Since else None
+
+
 def choose_headline(told: Sequence[RecordedFact], oldest_s: float) -> RecordedFact | None:
     """Return the most important of a subject's facts; faults before `oldest_s` may be stale."""
     fault, done, is_recovered = None, None, False
@@ -214,6 +234,8 @@ def choose_headline(told: Sequence[RecordedFact], oldest_s: float) -> RecordedFa
             fault, is_recovered = fact.Problem, fact.Ending == facts.RECOVERED
         elif fact.Kind not in _MINOR and not _is_sequel(done, fact):
             done = fact
+            if fault and fault.Kind == facts.UPDATE_FAILED and fact.Kind == facts.UPDATED:
+                fault = None  # the old version no longer stays
     if fault and done and (fault.Time < oldest_s or (is_recovered and done.Kind in ENDINGS)):
         return done
     return fault or done or (told[-1] if told else None)

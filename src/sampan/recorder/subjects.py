@@ -45,4 +45,6 @@ def _describe(container: Container, *, is_updated: bool) -> SubjectContainer:
         Version=read_version(container).version,
         Domains=list(list_domains(container)),
         Ports=[port.host_port for port in list_shown_ports(container)],
+        ExitCode=state.exit_code,
+        IsStopped=state.manually_stopped,
     )

@@ -42,7 +42,7 @@ async def test_a_lasting_lack_of_memory_is_a_problem_until_there_is_plenty(share
     [(True, "2", [], ["booted"]), (False, "2", ["the machine"], ["failed"]), (False, "1", [], [])],
 )
 async def test_only_a_reboot_without_a_shutdown_is_a_problem(
-    shared, monkeypatch, tmp_path, is_orderly, boot, problems, facts
+    shared, monkeypatch, tmp_path, *, is_orderly, boot, problems, facts
 ):
     monkeypatch.setattr(machine, "_BOOT_ID", tmp_path / "boot_id")
     (tmp_path / "boot_id").write_text("1")

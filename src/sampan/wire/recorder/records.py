@@ -75,11 +75,25 @@ class EngineStatus(Wire, frozen=True, kw_only=True):
     Machine: MachineView | None = None
 
 
+class RequestSum(Wire, frozen=True):
+    """A domain's requests in a time, which `Span` words. `Errors` are those answered with 5xx."""
+
+    Domain: str
+    Span: str
+    Count: int
+    Errors: int
+    MeanMs: float
+
+
 class SubjectStory(Wire, frozen=True, kw_only=True):
     """The most important fact, what came before it, and all facts: the newest last."""
 
     Subject: str
     Headline: RecordedFact | None = None
+    IsOpen: bool = False  # the headline is an open problem
+    Over: RecordedFact | None = None  # the end of the headline's problem
+    IsGuess: bool = False  # the asked name is only near the subject's
+    Requests: list[RequestSum] = []
     Context: str = ""
     Now: str = ""
     Facts: list[RecordedFact] = []
@@ -108,12 +122,30 @@ class LoadPoint(Struct, frozen=True, array_like=True, gc=False):
     Sent: int
 
 
+class RequestPoint(Struct, frozen=True, array_like=True, gc=False):
+    """The requests from `Time` on, those of them that were answered with 5xx, and their time."""
+
+    Time: int
+    Count: int
+    Errors: int
+    MeanMs: float
+
+
+class RequestSeries(Wire, frozen=True):
+    """A domain's requests. Times without any have no point."""
+
+    Domain: str
+    Points: list[RequestPoint]
+
+
 class LoadSeries(Wire, frozen=True):
     """A subject's load, with its present containers. Times in which nothing ran have no point."""
 
     Subject: str
     Containers: list[str]
     Points: list[LoadPoint]
+    Requests: list[RequestSeries] = []  # these two only for subjects that were asked for by name
+    Deploys: list[float] = []
 
 
 class LoadReport(Wire, frozen=True):

@@ -14,6 +14,8 @@ class SubjectContainer(Wire, frozen=True, kw_only=True):
     Version: str
     Domains: list[str]
     Ports: list[int]  # published
+    ExitCode: int | None = None  # of the last run; None from an older engine
+    IsStopped: bool = False  # on request
 
 
 class SubjectView(Wire, frozen=True):

@@ -41,6 +41,24 @@ def format_percent(value: float) -> str:
     return f"{value:.{value < 10:d}f} %"
 
 
+def format_milliseconds(span_ms: float) -> str:
+    return f"{span_ms / 1000:.1f} s" if span_ms >= 1000 else f"{span_ms:.{span_ms < 10:d}f} ms"
+
+
+def tell_requests(count: int, errors: int, mean_ms: float) -> str:
+    """Return "1,204 requests, 0.2 % with 5xx, 35 ms on average"."""
+    if not count:
+        return "no requests"
+    share = f"{format_percent(100 * errors / count)}" if errors else "none"
+    noun = "request" if count == 1 else "requests"
+    return f"{count:,} {noun}, {share} with 5xx, {format_milliseconds(mean_ms)} on average"
+
+
+def tell_over(what: str, moment_s: float) -> str:
+    """Return the words that stand before the sentence of a problem that is over."""
+    return f"Over {format_moment(moment_s, 'since')}, when it {what}:"
+
+
 def count_problems(count: int) -> str:
     return f"{count} problem{'s' * (count > 1)}" if count else "All is well."
 

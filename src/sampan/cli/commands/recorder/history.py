@@ -10,7 +10,14 @@ from sampan.cli.hints import Any
 from sampan.cli.terminal import get_size
 from sampan.lib.go.gotime import format_ns, parse_moment_ns, parse_ns
 from sampan.lib.text.flags import Flags
-from sampan.wire.recorder.wording import format_bytes, format_moment, format_percent, format_span
+from sampan.wire.recorder.wording import (
+    format_bytes,
+    format_milliseconds,
+    format_moment,
+    format_percent,
+    format_span,
+    tell_requests,
+)
 
 _BARS = "▁▂▃▄▅▆▇█"
 _BESIDE_CHART = 52  # columns
@@ -25,8 +32,39 @@ def _draw(report: dict[str, Any], values: dict[int, float], top: float) -> str:
 
 
 def _chart_series(report: dict[str, Any], series: dict[str, Any]) -> str:
+    text = f"{series['Subject']}\n{_chart_load(report, series)}"
+    if deploys := series.get("Deploys"):
+        places = {int(moment_s - report["Since"]) // report["Step"] for moment_s in deploys}
+        width = (report["Until"] - report["Since"]) // report["Step"] + 1
+        marks = "".join("↑" if place in places else " " for place in range(width))
+        text += f"  {'Deploys':8}{marks}  the last {format_moment(deploys[-1])}\n"
+    return text + "".join(_chart_requests(report, domain) for domain in series.get("Requests", ()))
+
+
+def _chart_requests(report: dict[str, Any], domain: dict[str, Any]) -> str:
+    if not domain["Points"]:
+        return f"  {domain['Domain']}: no requests\n"
+    counts = {moment: count for moment, count, _, _ in domain["Points"]}
+    shares = {moment: 100 * errors / count for moment, count, errors, _ in domain["Points"]}
+    spans_ms = {moment: mean_ms for moment, _, _, mean_ms in domain["Points"]}
+    total = sum(counts.values())
+    errors = sum(errors for _, _, errors, _ in domain["Points"])
+    mean_ms = sum(counts[moment] * spans_ms[moment] for moment in counts) / total
+    rate = max(counts.values()) * 60 / report["Step"]
+    rows: list[Any] = [
+        ("Count", counts, 10, f"{rate:,.{rate < 10:d}f} a minute"),
+        ("5xx", shares, 10, format_percent(max(shares.values()))),
+        ("Time", spans_ms, 100, format_milliseconds(max(spans_ms.values()))),
+    ]
+    text = f"  {domain['Domain']}: {tell_requests(total, errors, mean_ms)}\n"
+    for name, values, least, peak in rows:
+        text += f"  {name:8}{_draw(report, values, max(least, *values.values()))}  peak {peak}\n"
+    return text
+
+
+def _chart_load(report: dict[str, Any], series: dict[str, Any]) -> str:
     if not series["Points"]:
-        return f"{series['Subject']}\n  no samples in that time\n"
+        return "  no samples in that time\n"
     times, cpu, cpu_peak, memory, memory_peak, limits, received, sent = zip(
         *series["Points"], strict=True
     )
@@ -44,7 +82,7 @@ def _chart_series(report: dict[str, Any], series: dict[str, Any]) -> str:
         ),
         ("Network", traffic, traffic, 10240, lambda value: f"{format_bytes(value)}/s", ""),
     ]
-    text = f"{series['Subject']}\n"
+    text = ""
     for name, means, peaks, least, show, more in rows:
         chart = _draw(report, dict(zip(times, peaks, strict=True)), max(least, *peaks))
         figures = f"mean {show(sum(means) / len(means))}, peak {show(max(peaks))}{more}"

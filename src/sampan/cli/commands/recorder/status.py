@@ -130,15 +130,25 @@ def _list_facts(subject: str, facts: list[dict[str, Any]]) -> list[str]:
     return lines
 
 
+def _tell_requests(sums: dict[str, Any]) -> str:
+    figures = wording.tell_requests(sums["Count"], sums["Errors"], sums["MeanMs"])
+    return f"  {sums['Domain']} {sums['Span']}: {figures}\n"
+
+
 def run_why(context: Context, flags: Flags, words: list[str]) -> None:
     times = read_times(flags)
-    query = [("name", " ".join(words)), ("limit", "2000"), *times]
+    query = [("name", " ".join(words)), ("limit", "2000"), ("near", "1"), *times]
     story = ask_recorder(context, "GET", "history", query)
     if print_document(context, flags, story):
         return
     headline, subject = story["Headline"], story["Subject"]
     nothing = f"Nothing is recorded about {subject}{' in that time' if times else ''}"
     first = f"{_tell(headline, story['Context']) if headline else nothing}.\n"
+    if over := story.get("Over"):
+        first = f"{paint(wording.tell_over(over['What'], over['Time']), _GREEN)} {first}"
+    if story.get("IsGuess"):
+        context.err(f"Nothing is recorded about {' '.join(words)}. The nearest is {subject}.\n")
+    requests = "".join(map(_tell_requests, story.get("Requests", ())))
     lines = "".join(f"  {paint('│', _DIM)} {line}\n" for line in story["Lines"])
     facts = _list_facts(subject, story["Facts"])
     if len(facts) > _SHOWN_FACTS and not flags.text("since"):
@@ -147,6 +157,7 @@ def run_why(context: Context, flags: Flags, words: list[str]) -> None:
     parts = [
         first + (story["Now"] and f"Now: {story['Now']}\n"),
         lines and f"Its last log lines\n{lines}",
+        requests and f"Requests\n{requests}",
         "".join(["What happened\n", *facts]) if facts else "",
         "".join(
             f"{x['Text'] + ':':{width}} {paint(x['Command'], _CYAN)}\n" for x in story["Advice"]

@@ -1,0 +1,193 @@
+"""Send one GET to a site: through Caddy as visitors do, or straight to one container.
+
+Caddy leaves requests with our User-Agent out of its log. No certificate is verified: both ends are
+on this machine, and nothing secret is sent.
+"""
+
+import asyncio
+import socket
+import ssl
+from contextlib import suppress
+from pathlib import Path
+from urllib.parse import quote
+
+from msgspec import Struct
+
+from sampan.engine.containers.record import Container
+from sampan.engine.domains.targets import WEB_PORTS, list_domains
+from sampan.lib.concurrency.workers import Workers
+from sampan.lib.labels import DOMAIN_CHECK
+from sampan.linux.namespaces import enter_netns_at
+from sampan.network.model import HOST
+
+ANSWER_S = 10.0
+_BODY_S = 1.0  # for which the rest of an answer is read, so that the server sees no broken pipe
+_RETRY_S = 0.4  # between an update's requests
+_LOOPBACK = "127.0.0.1"
+_REQUEST = (
+    "GET {path} HTTP/1.1\r\nHost: {name}\r\nUser-Agent: sampan-check\r\nAccept: */*\r\n"
+    "X-Forwarded-Proto: https\r\nConnection: close\r\n\r\n"
+)
+
+
+class CheckedRoute(Struct, frozen=True):
+    """The part of a domain that a container serves, and how its owner wants it checked."""
+
+    name: str
+    port: int
+    path: str = ""
+    is_https: bool = False  # the container's own port
+    check: str = ""  # the path that the label names
+    is_asked: bool = True  # False: the label forbids our requests
+
+    @property
+    def site(self) -> str:
+        return self.name + self.path
+
+    @property
+    def front_page(self) -> str:
+        return f"{self.path}/"
+
+
+class SiteAnswer(Struct, frozen=True):
+    """`status` is 0 if none came, and `failure` then says why."""
+
+    status: int = 0
+    failure: str = ""
+    is_connected: bool = True  # with TLS, where that is spoken
+    is_tls_refused: bool = False
+    certificate: bytes = b""  # DER
+
+    def describe(self, path: str) -> str:
+        return (
+            f"{path} answers with status {self.status}" if self.status else f"{path} {self.failure}"
+        )
+
+    @property
+    def passes_check(self) -> bool:
+        """Whether this is a good answer from a path that the owner has named."""
+        return 200 <= self.status < 400
+
+
+def list_checked_routes(container: Container) -> list[CheckedRoute]:
+    label = container.own_labels.get(DOMAIN_CHECK, "")
+    check = label if label.startswith("/") else ""
+    return [
+        CheckedRoute(name, port, check=check, is_asked=label != "false")
+        for name, port in list_domains(container).items()
+    ]
+
+
+async def ask_proxy(name: str, path: str | None, limit_s: float) -> SiteAnswer:
+    """Ask Caddy for a path of a name; without a path, only for the name's certificate."""
+    connection = socket.socket()
+    return await _ask(connection, (_LOOPBACK, WEB_PORTS[1]), name, path, limit_s, is_https=True)
+
+
+async def ask_container(
+    container: Container, route: CheckedRoute, path: str | None, limit_s: float, workers: Workers
+) -> SiteAnswer:
+    """Ask a running container at its own address; without a path, only for a connection."""
+    endpoints = [member.endpoint for member in container.networks.values() if member.endpoint]
+    address = next((endpoint.ipv4 for endpoint in endpoints if endpoint.ipv4), _LOOPBACK)
+    try:
+        if container.host.NetworkMode == HOST:
+            connection = socket.socket()
+        else:  # from inside, since the host has no way into every kind of network
+            connection = await workers.run_within(None, _open_socket_in, Path(container.sandbox))
+    except OSError:
+        return SiteAnswer(failure="can't be reached", is_connected=False)
+    target = address, route.port
+    return await _ask(connection, target, route.name, path, limit_s, is_https=route.is_https)
+
+
+async def find_check_failure(container: Container, workers: Workers) -> str:
+    """Return how the path that a running container's label names fails; "" if it has none or
+    answers well. With several domains, the first is asked.
+    """
+    routes = [route for route in list_checked_routes(container) if route.check]
+    if not routes:
+        return ""
+    answer = await ask_container(container, routes[0], routes[0].check, ANSWER_S, workers)
+    if answer.passes_check:
+        return ""
+    await asyncio.sleep(_RETRY_S)
+    return f"fails its check ({answer.describe(routes[0].check)})"
+
+
+def _open_socket_in(sandbox: Path) -> socket.socket:
+    with enter_netns_at(sandbox):
+        return socket.socket()
+
+
+def _make_context() -> ssl.SSLContext:
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.check_hostname = False
+    context.verify_mode = ssl.CERT_NONE
+    return context
+
+
+async def _ask(
+    connection: socket.socket,
+    target: tuple[str, int],
+    name: str,
+    path: str | None,
+    limit_s: float,
+    *,
+    is_https: bool,
+) -> SiteAnswer:
+    """Connect the socket, ask, and close it."""
+    writer = None
+    certificate = b""
+    status = 0
+    failure = ""
+    try:
+        connection.setblocking(False)
+        async with asyncio.timeout(limit_s):
+            await asyncio.get_running_loop().sock_connect(connection, target)
+            reader, writer = await asyncio.open_connection(
+                sock=connection,
+                ssl=_make_context() if is_https else None,
+                server_hostname=name if is_https else None,
+            )
+            if session := writer.get_extra_info("ssl_object"):
+                certificate = session.getpeercert(binary_form=True)
+            if path is not None:
+                quoted = quote(path, safe="/?&=%:@+,;")
+                writer.write(_REQUEST.format(path=quoted, name=name).encode())
+                status = await _read_status(reader)
+        if status:
+            await _read_rest(reader)
+    except TimeoutError:
+        failure = f"doesn't answer within {limit_s:g} s"
+    except ssl.SSLError:
+        failure = "has no working TLS"
+        return SiteAnswer(failure=failure, is_connected=False, is_tls_refused=True)
+    except (OSError, ValueError):
+        failure = "gives no HTTP answer" if writer else "refuses the connection"
+    finally:
+        if writer:
+            writer.transport.abort()
+        else:
+            connection.close()
+    return SiteAnswer(status, failure, is_connected=writer is not None, certificate=certificate)
+
+
+async def _read_status(reader: asyncio.StreamReader) -> int:
+    """Return the final status of an answer. Raises ValueError if it isn't HTTP."""
+    while True:
+        version, status, *_ = (await reader.readline()).split()
+        if not version.startswith(b"HTTP/"):
+            raise ValueError(version)
+        if int(status) >= 200:
+            return int(status)
+        while (await reader.readline()).strip():  # the headers of early hints
+            pass
+
+
+async def _read_rest(reader: asyncio.StreamReader) -> None:
+    with suppress(OSError):  # TimeoutError too
+        async with asyncio.timeout(_BODY_S):
+            for _ in range(64):
+                if not await reader.read(1 << 16):
+                    return

@@ -1,0 +1,1 @@
+"""Watch the sites behind domains, and count their requests."""

@@ -1,0 +1,126 @@
+"""Look at one site: by its containers, by its visitors, and if need be by a request of our own."""
+
+import math
+import time
+from collections.abc import Sequence
+
+from msgspec import field
+
+from sampan.engine.containers.record import Container
+from sampan.engine.sites.checks import (
+    ANSWER_S,
+    CheckedRoute,
+    SiteAnswer,
+    ask_container,
+    ask_proxy,
+)
+from sampan.lib.concurrency.workers import Workers
+from sampan.lib.structs import Collaborator
+from sampan.recorder.settings import RecorderSettings
+from sampan.recorder.sites import verdicts
+from sampan.recorder.sites.requests import RequestTally
+from sampan.recorder.sites.verdicts import UNKNOWN, WELL, SiteVerdict, fail
+
+_GUARDED = (401, 403)  # a login in Caddy may have answered, and not the container
+_CONNECT_S = 2.0
+
+
+class SiteJudge(Collaborator, kw_only=True):
+    """`was_well`: the front page has answered once. `proxy` is Caddy's last answer.
+
+    `fails_visitors`: its visitors' errors were the last sign, so only served visitors clear it.
+    """
+
+    settings: RecorderSettings
+    workers: Workers
+    was_well: bool
+    fails_visitors: bool
+    proxy: SiteAnswer = field(default_factory=SiteAnswer)
+    _asked_s: float = -math.inf
+    _has_tried_front_page: bool = False
+
+    async def look(
+        self,
+        route: CheckedRoute,
+        members: Sequence[Container],
+        visits: RequestTally,
+        *,
+        is_suspect: bool,
+    ) -> SiteVerdict | None:
+        """Return the verdict; None if the last one stands."""
+        if verdict := verdicts.judge_members(members):
+            self._asked_s = -math.inf
+            return verdict
+        age_s = time.monotonic() - self._asked_s
+        serving = verdicts.list_serving(members)
+        # Also a busy site is asked now and then: for its certificate, and for `was_well`.
+        is_overdue = age_s > self.settings.calm_s or not self.proxy.is_connected
+        if not route.is_asked:
+            if is_overdue:
+                self._asked_s = time.monotonic()
+                self.proxy = await ask_proxy(route.name, None, self._limit_s)
+            refusal = await self._find_refusal(route, serving) if is_suspect else ""
+            return fail(refusal) if refusal else self._judge_visits(visits)
+        if verdicts.is_mostly_served(visits) and not is_overdue:
+            return WELL
+        if not (is_suspect or visits.errors) and age_s < 1.5 * self.settings.look_s:
+            return None
+        self._asked_s = time.monotonic()
+        verdict = await self._judge_answers(route, serving, visits)
+        return WELL if verdicts.is_mostly_served(visits) else verdict
+
+    @property
+    def _limit_s(self) -> float:
+        return min(ANSWER_S, max(_CONNECT_S, self.settings.look_s))
+
+    async def _judge_answers(
+        self, route: CheckedRoute, serving: Sequence[Container], visits: RequestTally
+    ) -> SiteVerdict:
+        if route.check:
+            answer = await self._ask(route, serving, route.check)
+            if not answer.passes_check:
+                return fail(
+                    await self._find_refusal(route, serving) or answer.describe(route.check)
+                )
+            is_known = self.was_well or self._has_tried_front_page
+            if is_known and not verdicts.is_mostly_failing(visits):
+                return WELL
+        self._has_tried_front_page = True
+        answer = await self._ask(route, serving, route.front_page)
+        if 0 < answer.status < 500:
+            self.was_well = True
+            return WELL
+        if refusal := await self._find_refusal(route, serving):
+            return fail(refusal)
+        if self.was_well:
+            return fail(answer.describe(route.front_page))
+        return self._judge_visits(visits)  # some programs have no front page
+
+    def _judge_visits(self, visits: RequestTally) -> SiteVerdict:
+        verdict = verdicts.judge_visits(visits)
+        if verdict is UNKNOWN:
+            return UNKNOWN if self.fails_visitors else WELL
+        self.fails_visitors = verdict is not WELL
+        return verdict
+
+    async def _ask(
+        self, route: CheckedRoute, serving: Sequence[Container], path: str
+    ) -> SiteAnswer:
+        """Ask through Caddy; where that says nothing about the containers, ask those."""
+        is_routed = path.startswith(route.front_page)
+        self.proxy = await ask_proxy(route.name, path if is_routed else None, self._limit_s)
+        if is_routed and self.proxy.is_connected and self.proxy.status not in _GUARDED:
+            return self.proxy
+        for container in serving:
+            answer = await ask_container(container, route, path, self._limit_s, self.workers)
+            if answer.passes_check:
+                break
+        return answer
+
+    async def _find_refusal(self, route: CheckedRoute, serving: Sequence[Container]) -> str:
+        """Return a sentence if none of the containers takes a connection."""
+        for container in serving:
+            answer = await ask_container(container, route, None, _CONNECT_S, self.workers)
+            if answer.is_connected or answer.is_tls_refused:
+                return ""
+        return f"{serving[0].name} takes no connection on port {route.port}"

@@ -1,0 +1,113 @@
+"""Count each domain's requests from Caddy's log, which has no more of one than its time, host,
+status and duration. Blocks.
+
+The file stays open, so that its last lines are read after Caddy has rolled it. A new daemon goes
+on at the time of the last request that the one before had counted.
+"""
+
+import os
+import stat
+from collections.abc import Collection, Iterator
+from contextlib import suppress
+from pathlib import Path
+
+import msgspec
+from msgspec import Struct
+
+_PIECE_BYTES = 1 << 20
+_ABANDONED = (0, 499)  # the visitor has left before an answer came
+
+
+class _Request(Struct, gc=False):
+    host: str = ""
+
+
+class _Entry(Struct, gc=False):
+    ts: float
+    request: _Request
+    duration: float
+    status: int
+
+
+class RequestTally(Struct):
+    """Sums of requests. `served` leaves out what Caddy may answer by itself: redirects and 4xx."""
+
+    count: int = 0
+    errors: int = 0
+    served: int = 0
+    seconds: float = 0.0
+
+    def add(self, other: "RequestTally") -> None:
+        self.count += other.count
+        self.errors += other.errors
+        self.served += other.served
+        self.seconds += other.seconds
+
+
+class RequestLog:
+    """`last_s` is the time of the newest request that was counted."""
+
+    def __init__(self, path: Path, last_s: float) -> None:
+        self.last_s = last_s
+        self._path = path
+        self._file: int | None = None
+        self._rest = b""
+        self._counted_s = last_s  # by an earlier daemon
+        self._decoder = msgspec.json.Decoder(_Entry)
+
+    def read(self, names: Collection[str]) -> dict[tuple[int, str], RequestTally]:
+        """Return the new requests for these names, by the start of their minute and the name."""
+        tallies: dict[tuple[int, str], RequestTally] = {}
+        for entry in self._read_entries():
+            name = entry.request.host
+            if name not in names:
+                name = name.lower().partition(":")[0].removesuffix(".")
+            if name not in names or entry.status in _ABANDONED or entry.ts <= self._counted_s:
+                continue
+            key = int(entry.ts) // 60 * 60, name
+            tally = tallies.get(key) or tallies.setdefault(key, RequestTally())
+            tally.count += 1
+            tally.errors += entry.status >= 500
+            tally.served += 200 <= entry.status < 300 or entry.status == 304
+            if entry.status != 101:  # a WebSocket is logged at its end
+                tally.seconds += entry.duration
+            self.last_s = entry.ts
+        self._counted_s = 0.0
+        return tallies
+
+    def close(self) -> None:
+        if self._file is not None:
+            os.close(self._file)
+        self._file = None
+        self._rest = b""
+
+    def _read_entries(self) -> Iterator[_Entry]:
+        if self._file is not None:
+            is_present = self._is_present(self._file)  # first: Caddy may roll it meanwhile
+            yield from self._read_to_end(self._file)
+            if is_present:
+                return
+            self.close()
+        with suppress(OSError):  # Caddy's user owns the folder, and could put anything there
+            self._file = os.open(self._path, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK)
+            if stat.S_ISREG(os.fstat(self._file).st_mode):
+                yield from self._read_to_end(self._file)
+            else:
+                self.close()
+
+    def _is_present(self, file: int) -> bool:
+        try:
+            return os.path.samestat(os.fstat(file), self._path.lstat())
+        except FileNotFoundError:
+            return False
+
+    def _read_to_end(self, file: int) -> Iterator[_Entry]:
+        while piece := os.read(file, _PIECE_BYTES):
+            lines, _, rest = (self._rest + piece).rpartition(b"\n")
+            self._rest = rest[-_PIECE_BYTES:]
+            try:
+                yield from self._decoder.decode_lines(lines)
+            except (msgspec.DecodeError, UnicodeDecodeError):  # a full disk has cut a line
+                for line in lines.splitlines():
+                    with suppress(msgspec.DecodeError, UnicodeDecodeError):
+                        yield self._decoder.decode(line)

@@ -1,0 +1,118 @@
+"""Judge a site by its containers and its visitors, and tell when its failing is a problem. Pure."""
+
+from collections.abc import Sequence
+from datetime import datetime, timedelta
+from enum import Enum, auto
+
+from msgspec import Struct
+
+from sampan.engine.containers.kinds import HALF
+from sampan.engine.containers.record import HEALTH_STARTING, Container
+from sampan.recorder.sites.requests import RequestTally
+
+_FEWEST_ERRORS = 3  # between two looks, where visitors' errors are all that is known
+_LAST_DAYS = timedelta(days=7)
+
+
+class SiteState(Enum):
+    WELL = auto()
+    FAILING = auto()
+    STOPPED = auto()  # by its owner
+    UNKNOWN = auto()  # nothing speaks for or against it
+
+
+class SiteVerdict(Struct, frozen=True):
+    state: SiteState
+    reason: str = ""
+
+
+WELL = SiteVerdict(SiteState.WELL)
+STOPPED = SiteVerdict(SiteState.STOPPED)
+UNKNOWN = SiteVerdict(SiteState.UNKNOWN)
+
+
+def fail(reason: str) -> SiteVerdict:
+    return SiteVerdict(SiteState.FAILING, reason)
+
+
+def list_serving(members: Sequence[Container]) -> list[Container]:
+    """Return the containers that could answer now."""
+    running = [member for member in members if member.state.pid and not member.state.paused]
+    return [member for member in running if member.kind is not HALF]
+
+
+def judge_members(members: Sequence[Container]) -> SiteVerdict | None:
+    """Return the verdict on a site whose containers alone decide it; None if it has to be asked."""
+    if serving := list_serving(members):
+        healths = [member.state.health for member in serving]
+        is_starting = all(health and health.status == HEALTH_STARTING for health in healths)
+        return UNKNOWN if is_starting else None
+    if any(member.kind is HALF for member in members):  # the update judges that
+        return UNKNOWN
+    for member in members:
+        state = member.state
+        if state.paused:
+            return fail(f"{member.name} is paused")
+        if state.restarting:
+            return fail(f"{member.name} is restarting")
+        if state.started_ns and not state.manually_stopped:
+            policy = member.host.RestartPolicy.Name
+            why = ", and has no restart policy" if policy in {"", "no"} else ""
+            return fail(f"{member.name} has ended with status {state.exit_code}{why}")
+    return STOPPED
+
+
+def is_mostly_served(visits: RequestTally) -> bool:
+    return visits.served > visits.errors
+
+
+def is_mostly_failing(visits: RequestTally) -> bool:
+    return visits.errors * 2 > visits.count
+
+
+def judge_visits(visits: RequestTally) -> SiteVerdict:
+    """Judge a site that no request of ours can judge. A scanner's errors look the same as those of
+    a broken site, so they count only while nobody at all is served.
+    """
+    if visits.served:
+        return WELL
+    if visits.errors >= _FEWEST_ERRORS and is_mostly_failing(visits):
+        return fail("its visitors get only errors (5xx)")
+    return UNKNOWN
+
+
+def is_running_out(begins: datetime, ends: datetime, now: datetime) -> bool:
+    """Tell whether a certificate is far past the time at which it should have been renewed."""
+    return ends - now < min((ends - begins) / 10, _LAST_DAYS)
+
+
+class Outage(Struct):
+    """The time since a site's first failure. It ends when the site has been well for a while."""
+
+    since_s: float
+    reason: str
+    balance: int = 0  # looks at which it failed, less those at which it was well
+    latest_s: float = 0.0  # of its failures
+    well_since_s: float | None = None
+    is_stopped: bool = False
+    is_failing: bool = False  # at the last look
+
+    def take(self, verdict: SiteVerdict, now_s: float) -> None:
+        self.is_failing = verdict.state is SiteState.FAILING
+        if self.is_failing:
+            self.reason = verdict.reason
+            self.balance += 1
+            self.latest_s = now_s
+            self.well_since_s = None
+        elif verdict.state is not SiteState.UNKNOWN:
+            self.balance -= 1
+            self.is_stopped = verdict.state is SiteState.STOPPED
+            if self.well_since_s is None:
+                self.well_since_s = now_s
+
+    def has_lasted(self, span_s: float, now_s: float) -> bool:
+        """Tell whether the site fails, and has mostly done so for the span."""
+        return self.is_failing and self.balance > 1 and now_s - self.since_s >= span_s
+
+    def is_over(self, span_s: float, now_s: float) -> bool:
+        return self.well_since_s is not None and now_s - self.well_since_s >= span_s

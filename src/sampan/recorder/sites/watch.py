@@ -1,0 +1,275 @@
+"""Look at all sites at each of the recorder's looks, record their requests, and find outages.
+
+Each site is asked in a task of its own, so one that hangs delays no other. Only engines with
+domains load this.
+"""
+
+import asyncio
+import time
+from collections.abc import Iterator, Mapping
+from contextlib import suppress
+from datetime import UTC, datetime
+
+from msgspec import Struct, field
+
+from sampan.engine.containers.record import Container
+from sampan.engine.containers.verb import ContainerVerb, Shared
+from sampan.engine.findings import ProblemFinding
+from sampan.engine.sites.checks import CheckedRoute, SiteAnswer, list_checked_routes
+from sampan.errors import Unavailable
+from sampan.lib.labels import ALERTS
+from sampan.recorder import facts
+from sampan.recorder.facts import Problem, find_subject, make_command
+from sampan.recorder.problems import is_unwell
+from sampan.recorder.settings import RecorderSettings
+from sampan.recorder.sites.judge import SiteJudge
+from sampan.recorder.sites.requests import RequestLog, RequestTally
+from sampan.recorder.sites.verdicts import (
+    Outage,
+    SiteState,
+    SiteVerdict,
+    is_running_out,
+    list_serving,
+)
+from sampan.recorder.store import RecorderStore
+from sampan.wire.recorder.wording import format_moment
+
+_LOG = "domains/caddy/run/requests.log"
+_COUNTED = "requests"  # the mark with the time of the last request that was counted
+_PROXY, _PROXYS_OWN = "the proxy", "proxy Caddy"  # subjects: ours, and that of the domains
+_DOMAINS = "sampan domains"
+
+
+class _Site(Struct):
+    route: CheckedRoute
+    members: list[Container]
+    judge: SiteJudge
+    visits: RequestTally = field(default_factory=RequestTally)  # since the last look
+    outage: Outage | None = None
+    was_stopped: bool = False  # at the end of its last outage
+    looking: asyncio.Task[None] | None = None
+
+    @property
+    def subject(self) -> str:
+        return f"site {self.route.site}"
+
+
+class SiteWatch(ContainerVerb, kw_only=True):
+    settings: RecorderSettings
+    store: RecorderStore
+    problems: Mapping[str, Problem]
+    marks: dict[str, str]  # as they are stored
+    log: RequestLog
+    _sites: dict[str, _Site] = field(default_factory=dict)  # by subject
+    _gone_s: dict[str, float] = field(default_factory=dict)  # since when they have no container
+    _silent_s: float | None = None  # since when Caddy is
+
+    async def look(self) -> None:
+        """Count the new requests, and begin a look at each site that isn't still being asked."""
+        self._list_sites()
+        names = {site.route.name for site in self._sites.values()}
+        well = {
+            _name_mark(site.route, site.members): ""
+            for site in self._sites.values()
+            if site.judge.was_well
+        }
+        visits = await self.workers.run(self._record, names, well)
+        shared = {site.route.name for site in self._sites.values() if site.route.path}
+        for site in self._sites.values():
+            name = site.route.name
+            if name in visits and name not in shared:  # the log has no paths
+                site.visits.add(visits[name])
+            if site.looking is None or site.looking.done():
+                site.looking = self.background.spawn(self._look_at(site), what=site.subject)
+
+    def _list_sites(self) -> None:
+        routes: dict[str, CheckedRoute] = {}
+        groups: dict[str, list[Container]] = {}
+        containers = self.registry.list_all()
+        # The labels of a container that serves count, and among those the newest's.
+        for container in sorted(containers, key=_rank, reverse=True):
+            for route in list_checked_routes(container):
+                routes.setdefault(f"site {route.site}", route)
+                groups.setdefault(f"site {route.site}", []).append(container)
+        for subject in self._sites.keys() - routes.keys():
+            del self._sites[subject]
+        for subject, route in routes.items():
+            site = self._sites.get(subject)
+            members = groups[subject]
+            if site is None or find_subject(site.members[0]) != find_subject(members[0]):
+                site = self._sites[subject] = self._make_site(route, members)
+            site.route = route
+            site.members = members
+
+    def _make_site(self, route: CheckedRoute, members: list[Container]) -> _Site:
+        problem = self.problems.get(f"site {route.site}")  # an earlier daemon's, or container's
+        judge = SiteJudge(
+            settings=self.settings,
+            workers=self.workers,
+            was_well=_name_mark(route, members) in self.marks,
+            fails_visitors=problem is not None,
+        )
+        outage = Outage(time.monotonic(), problem.carry_on().detail) if problem else None
+        return _Site(route, members, judge, outage=outage)
+
+    def _record(self, names: set[str], well: Mapping[str, str]) -> dict[str, RequestTally]:
+        """Store the new requests and marks, and return each name's requests. Blocks."""
+        visits: dict[str, RequestTally] = {}
+        rows = []
+        for (minute_s, name), tally in self.log.read(names).items():
+            rows.append((minute_s, name, tally.count, tally.errors, round(tally.seconds * 1000)))
+            if minute_s > time.time() - 120:
+                visits.setdefault(name, RequestTally()).add(tally)
+        marks = {key: value for key, value in well.items() if key not in self.marks}
+        with suppress(Unavailable):  # the recorder's next write says so
+            if rows and self.settings.keep_s:
+                self.store.add_requests(rows)
+                marks[_COUNTED] = repr(self.log.last_s)
+            if marks:
+                self.store.write_marks(marks)
+                self.marks.update(marks)
+        return visits
+
+    async def _look_at(self, site: _Site) -> None:
+        begun_s = time.monotonic()
+        visits = site.visits
+        site.visits = RequestTally()
+        verdict = await site.judge.look(
+            site.route, site.members, visits, is_suspect=site.outage is not None
+        )
+        if verdict:
+            self._take(site, verdict, begun_s)
+
+    def _take(self, site: _Site, verdict: SiteVerdict, now_s: float) -> None:
+        if site.outage is None and verdict.state is SiteState.FAILING:
+            site.outage = Outage(now_s, verdict.reason)
+        if (outage := site.outage) is None:
+            return
+        outage.take(verdict, now_s)
+        is_forgotten = now_s - outage.latest_s > self.settings.lasting_s
+        if outage.is_over(self.settings.calm_s / 5, now_s) or (
+            is_forgotten and site.subject not in self.problems
+        ):
+            site.was_stopped = outage.is_stopped
+            site.outage = None
+
+    def list_ailing(self) -> set[str]:
+        """Return the services whose sites fail, also if that isn't a problem yet."""
+        ailing: set[str] = set()
+        for site in self._sites.values():
+            if site.outage and site.outage.well_since_s is None:
+                ailing.update(map(find_subject, site.members))
+        return ailing
+
+    def word_end(self, subject: str) -> str:
+        if site := self._sites.get(subject):
+            return "was stopped" if site.was_stopped else "answered again"
+        if subject == _PROXY:
+            return "answered again" if self._sites else "was no longer needed"
+        is_served = subject in {_name_certificate(site) for site in self._sites.values()}
+        return "was renewed" if is_served else "was removed"
+
+    def find(self) -> list[ProblemFinding]:
+        """Return the problems of the sites, of their certificates, and of a Caddy that hangs."""
+        self._list_sites()
+        findings = list(self._find_silent_proxy())
+        for site in self._sites.values():
+            if site.members[0].own_labels.get(ALERTS) != "false":
+                findings += [*self._find_outage(site), *self._find_expiry(site)]
+        now_s = time.monotonic()
+        gone = [
+            subject
+            for subject in self.problems
+            if subject.startswith("site ") and subject not in self._sites
+        ]
+        for subject in self._gone_s.keys() - gone:
+            del self._gone_s[subject]
+        for subject in gone:  # the gap of a recreation is no removal
+            if now_s - self._gone_s.setdefault(subject, now_s) < self.settings.calm_s / 5:
+                findings.append(self.problems[subject].carry_on())
+        return findings
+
+    def _find_outage(self, site: _Site) -> Iterator[ProblemFinding]:
+        if (outage := site.outage) is None:
+            return
+        has_lasted = outage.has_lasted(self.settings.lasting_s, time.monotonic())
+        if site.subject in self.problems or (has_lasted and not self._is_explained(site)):
+            command = make_command("why", find_subject(site.members[0]))
+            yield ProblemFinding(site.subject, "was down", outage.reason, command, site.members)
+
+    def _is_explained(self, site: _Site) -> bool:
+        """Tell whether another open problem is the cause of a site's outage."""
+        if self.problems.keys() & {_PROXYS_OWN, _PROXY}:
+            return True
+        if f"domain {site.route.name}" in self.problems and site.judge.proxy.status == 503:
+            return True
+        for member in site.members:
+            problem = self.problems.get(find_subject(member))
+            if problem and max(problem.gravity, facts.weigh(problem.fault)) > 1:
+                is_recent = time.time() - problem.fault.Time < self.settings.lasting_s
+                if is_recent or not member.state.pid or is_unwell(member, problem.since_s):
+                    return True
+        return False
+
+    def _find_expiry(self, site: _Site) -> Iterator[ProblemFinding]:
+        subject = _name_certificate(site)
+        problem = self.problems.get(subject)
+        if not site.judge.proxy.certificate:
+            yield from [problem.carry_on()] if problem else []
+        elif problem or f"certificate {site.route.name}" not in self.problems:
+            begins, ends = _read_validity(site.judge.proxy.certificate)
+            now = datetime.now(UTC)
+            if is_running_out(begins, ends, now):
+                what = "had expired" if ends < now else "was about to expire"
+                detail = f"it is valid {format_moment(ends.timestamp(), 'until')}"
+                yield ProblemFinding(subject, what, detail, _DOMAINS)
+
+    def _find_silent_proxy(self) -> Iterator[ProblemFinding]:
+        answers = [site.judge.proxy for site in self._sites.values() if list_serving(site.members)]
+        is_silent = any(not (answer.is_connected or answer.is_tls_refused) for answer in answers)
+        if _PROXY in self.problems and SiteAnswer() in answers:  # not asked yet
+            is_silent = True
+        if not is_silent or _PROXYS_OWN in self.problems:
+            self._silent_s = None
+            return
+        self._silent_s = self._silent_s or time.monotonic()
+        has_lasted = time.monotonic() - self._silent_s >= self.settings.lasting_s
+        if has_lasted or _PROXY in self.problems:
+            detail = "Caddy runs, but takes no connection on port 443"
+            yield ProblemFinding(_PROXY, "stopped answering", detail, _DOMAINS)
+
+
+async def open_site_watch(
+    shared: Shared,
+    settings: RecorderSettings,
+    store: RecorderStore,
+    problems: Mapping[str, Problem],
+) -> SiteWatch:
+    marks = {}
+    with suppress(Unavailable):
+        marks = await shared["workers"].run(store.read_marks)
+    last_s = min(float(marks.get(_COUNTED, 0)), time.time())
+    log = RequestLog(shared["paths"].data_root / _LOG, last_s)
+    return SiteWatch(
+        **shared, settings=settings, store=store, problems=problems, marks=marks, log=log
+    )
+
+
+def _rank(container: Container) -> tuple[bool, int]:
+    return bool(container.state.pid and not container.succession), container.created_ns
+
+
+def _name_mark(route: CheckedRoute, members: list[Container]) -> str:
+    """Return the key of the mark which says that this service's front page has answered."""
+    return f"well {route.site} {find_subject(members[0])}"
+
+
+def _name_certificate(site: _Site) -> str:
+    return f"the served certificate of {site.route.name}"
+
+
+def _read_validity(certificate: bytes) -> tuple[datetime, datetime]:
+    from cryptography import x509  # the domains have loaded it
+
+    leaf = x509.load_der_x509_certificate(certificate)
+    return leaf.not_valid_before_utc, leaf.not_valid_after_utc
