@@ -2,8 +2,10 @@
 
 Several owners use one engine at once while its daemon is restarted. A fault is a generator: it
 breaks something and yields the subject with a pattern for the first line of `why`, then mends it.
+It may then yield words that the message of its end must have.
 """
 
+import inspect
 import os
 import random
 import re
@@ -23,9 +25,11 @@ from integration.harness import BUSYBOX, Engine
 from integration.recorder.inbox import Inbox
 from integration.small_disk import MIB, SmallDisk
 from integration.updates.test_automatic import Releasing
+from sampan.recorder.settings import parse_recording
 
 OPTIONS = ("--recorder", "calm=4s", "--update-interval", "1s")
 OWNERS = 4
+DELAY = "seconds until the slowest alert"
 IDLE = "exec sleep 3600"
 LIMITED = ("-m", "16m", "--memory-swap", "16m")
 HOG = "tail /dev/zero"
@@ -49,7 +53,8 @@ ROLLING = "    x-sampan: {update: {monitor: 2s, drain: 1s}}"
 class Night:
     """One engine with a receiver, a registry and a folder. Commands wait while it restarts."""
 
-    def __init__(self, engine, inbox, registry, folder):
+    def __init__(self, engine, inbox, registry, folder, calm="4s"):
+        self.calm_s = parse_recording({"calm": calm}).calm_s
         self.engine, self.inbox, self.registry, self.folder = engine, inbox, registry, folder
         self.outcome, self.expected = Outcome(), Counter()
         self.one_backup, self.one_disk, self._releasing = (threading.Lock() for _ in range(3))
@@ -110,20 +115,26 @@ class Night:
         subject, pattern = next(steps)
         before = self.expected[subject]
         self.expected[subject] += 1
+        broken_s = time.monotonic()
+        limit_s = 60 + 2 * self.calm_s
         try:
-            self.inbox.await_one(subject, after=before)
+            self.inbox.await_one(subject, after=before, limit_s=limit_s)
+            figures[DELAY] = max(figures[DELAY], round(time.monotonic() - broken_s))
             is_right = eventually(lambda: re.search(pattern, self.why(subject)), 20)
             self.outcome.check(is_right, f"{name}: why says: {self.why(subject)}")
             figures["`why` named the cause"] += is_right
+            is_open = len(self.inbox.list_about(subject, "resolved")) == before
         finally:
-            next(steps)
-        self.inbox.await_one(subject, "resolved", after=before)
+            words = next(steps)
+        end = self.inbox.await_one(subject, "resolved", after=before, limit_s=limit_s)["text"]
+        if isinstance(words, str):
+            self.outcome.check(is_open and words in end, f"{name}: an untrue end: {end}")
         steps.close()
 
     def attempt(self, work, number):
         name = f"{work.__name__.replace('_', '-')}-{number}"
         try:
-            self.suffer(work, name) if work in FAULTS else work(self, name)
+            self.suffer(work, name) if is_fault(work) else work(self, name)
         except Exception as error:  # noqa: BLE001 - each is a finding
             self.outcome.faults.append(f"{name}: {error!r:.600}")
 
@@ -139,6 +150,10 @@ class Night:
                 self.outcome.faults.append(f"{subject}: {counts[subject]} {title}: {texts!r:.600}")
         status = self.sampan("status", check=False)
         self.outcome.check(status.returncode == 0, f"in the morning: {status.stdout!r}")
+
+
+def is_fault(work):
+    return inspect.isgeneratorfunction(work)
 
 
 def once(script):
@@ -406,18 +421,20 @@ def open_night():
         shutil.rmtree(engine.home)
 
 
-def live_through(night, plan, chance, restart_s=0):
+def live_through(night, plan, chance, restart_s=0, *, owners=OWNERS, finale=()):
     """Do the plan's faults and works, several at a time; restart the daemon about that often."""
     figures = night.outcome.figures
-    figures["faults"] = sum(one in FAULTS for one in plan)
-    figures["kinds of faults"] = len(set(plan) & set(FAULTS))
-    figures["pieces of ordinary work"] = len(plan) - figures["faults"]
-    with ThreadPoolExecutor(OWNERS) as owners:
-        tried = [owners.submit(night.attempt, work, number) for number, work in enumerate(plan)]
+    figures["faults"] = sum(map(is_fault, [*plan, *finale]))
+    figures["kinds of faults"] = sum(map(is_fault, {*plan, *finale}))
+    figures["pieces of ordinary work"] = len(plan) + len(finale) - figures["faults"]
+    with ThreadPoolExecutor(owners) as threads:
+        tried = [threads.submit(night.attempt, work, number) for number, work in enumerate(plan)]
         while restart_s and not tried[-1].done():
             time.sleep(chance.uniform(0, 2 * restart_s))
             night.restart(signal.SIGTERM)
             figures["restarts of the daemon"] += 1
+    for number, work in enumerate(finale, len(plan)):
+        night.attempt(work, number)
     night.count_alerts()
     check_log(night.engine, night.outcome)
     return night.outcome

@@ -11,8 +11,14 @@ from statistics import fmean
 
 from msgspec import Struct
 
-from sampan.wire.recorder.records import LoadPoint, LoadReport, RecordedFact
-from sampan.wire.recorder.wording import format_bytes, format_percent
+from sampan.wire.recorder.records import (
+    LoadPoint,
+    LoadReport,
+    RecordedFact,
+    RequestPoint,
+    SubjectStory,
+)
+from sampan.wire.recorder.wording import format_bytes, format_milliseconds, format_percent
 
 Curve = tuple[str, str]  # the paths of a line and of the area below it
 
@@ -41,6 +47,16 @@ def get_sign(fact: RecordedFact) -> str:
     return _SIGN_OF.get(fact.Kind, "plain")
 
 
+def choose_tone(story: SubjectStory) -> str:
+    """Return the colour of a story's banner: red only while a problem is open."""
+    if story.IsOpen or story.Related:
+        return "fault"
+    if story.Over:
+        return "well" if story.Over.Ending in {"recovered", "succeeded"} else "end"
+    sign = get_sign(story.Headline) if story.Headline else "end"
+    return {"fault": "busy", "plain": "end"}.get(sign, sign)
+
+
 def list_slots(report: LoadReport) -> range:
     return range(report.Since, report.Until + 1, report.Step)
 
@@ -49,7 +65,9 @@ def locate(report: LoadReport, moment_s: float) -> float:
     return round(100 * (moment_s - report.Since) / (len(list_slots(report)) * report.Step), 2)
 
 
-def draw(report: LoadReport, points: Sequence[LoadPoint], name: str, top: float) -> Curve:
+def draw(
+    report: LoadReport, points: Sequence[LoadPoint | RequestPoint], name: str, top: float
+) -> Curve:
     """Draw the points' member `name`, with gaps where nothing ran."""
     width, read = 1000 / len(list_slots(report)), attrgetter(name)
     gap_s = max(report.Step, 120)  # the recorder's minutes drift, and now and then skip a slot
@@ -76,8 +94,62 @@ def draw_small(report: LoadReport, points: Sequence[LoadPoint], name: str) -> Cu
     )
 
 
+def list_values(report: LoadReport, points: Sequence[LoadPoint], name: str) -> list[str]:
+    """Return the text of "Cpu" or "Memory" at each step; "" where nothing ran."""
+    show = format_percent if name == "Cpu" else format_bytes
+    texts = {point.Time: show(getattr(point, name)) for point in points}
+    return [texts.get(slot, "") for slot in list_slots(report)]
+
+
+def sum_requests(report: LoadReport) -> list[RequestPoint]:
+    """Return the requests of all domains of the report's one subject; [] if there were none."""
+    groups: dict[int, list[RequestPoint]] = {}
+    for domain in report.Series[0].Requests:
+        for point in domain.Points:
+            groups.setdefault(point.Time, []).append(point)
+    return [_add_up(moment, group) for moment, group in sorted(groups.items())]
+
+
+def _add_up(moment: int, points: Sequence[RequestPoint]) -> RequestPoint:
+    count = sum(point.Count for point in points)
+    mean_ms = sum(point.Count * point.MeanMs for point in points) / count
+    return RequestPoint(moment, count, sum(point.Errors for point in points), mean_ms)
+
+
+def draw_requests(report: LoadReport, points: Sequence[RequestPoint]) -> list[LoadChart]:
+    """Return the charts of the requests with their errors, and of their time."""
+    if not points:
+        return []
+    whole = _add_up(0, points)
+    minutes = report.Step / 60
+    top = _round_up(max(2, *(point.Count / minutes for point in points)), is_decimal=True)
+    known = {point.Time: point for point in points}
+    slots = [slot for slot in list_slots(report) if slot >= points[0].Time]
+    filled = [known.get(slot) or RequestPoint(slot, 0, 0, 0) for slot in slots]
+    failed = [point for point in points if point.Errors]
+    requests = LoadChart(
+        "Requests",
+        {"total": f"{whole.Count:,}", "failed": format_percent(100 * whole.Errors / whole.Count)},
+        [f"{top:,.0f}/min", f"{top / 2:,.0f}/min", "0"],
+        {
+            "total": draw(report, filled, "Count", top * minutes),
+            "failed": draw(report, failed, "Errors", top * minutes),
+        },
+    )
+    top_ms = _round_up(max(20, *(point.MeanMs for point in points)), is_decimal=True)
+    times = LoadChart(
+        "Answers",
+        {"mean": format_milliseconds(whole.MeanMs)},
+        [format_milliseconds(top_ms), format_milliseconds(top_ms / 2), "0"],
+        {"mean": draw(report, points, "MeanMs", top_ms)},
+    )
+    return [requests, times]
+
+
 def draw_load(report: LoadReport, points: Sequence[LoadPoint]) -> list[LoadChart]:
-    """Return the charts of processor, memory and network. `points` isn't empty."""
+    """Return the charts of processor, memory and network."""
+    if not points:
+        return []
 
     def make(title: str, show: Callable[[float], str], least: float, **members: str) -> LoadChart:
         highest = max(least, *(getattr(one, name) for one in points for name in members.values()))

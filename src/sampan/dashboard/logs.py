@@ -24,7 +24,9 @@ _SHOWN_SIGNS, _READ_BYTES = 2000, 1 << 16  # of a line
 _STAMP = re.compile(r"\d{4}-\d\d-\d\dT[\d:.]+Z")
 # Colours and other commands to a terminal, and characters that turn the text around.
 _UNSEEN = re.compile(r"\x1b\[[0-9;?]*[A-Za-z]|[\0-\b\n-\x1f\x7f-\x9f\u202a-\u202e\u2066-\u2069]")
-_ERROR = re.compile(r"\b(ERROR|FATAL|CRITICAL|panic|Traceback|\w+Error:|level=error)")
+_ERROR = re.compile(
+    r'\b(ERROR|FATAL|CRITICAL|panic|Traceback|\w+Error:|level(=|": ?")(error|fatal))'
+)
 
 
 class ShownLine(Struct, frozen=True):

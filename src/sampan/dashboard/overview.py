@@ -36,9 +36,11 @@ async def show_overview(
         attempt(_read_swarm(engine) if host.Swarm.ControlAvailable else asyncio.sleep(0)),
     )
     latest = {name: found[-1] for name, found in _index(newest).items()}
-    rows = [make_row(one, latest.get(one.Name)) for one in subjects if one.Containers]
+    problems = {problem.Subject: problem for problem in status.Problems}
+    rows = [make_row(view, latest.get(view.Name), problems) for view in subjects if view.Containers]
     disk.begin_if_due()
-    troubled, words = {one.Subject for one in status.Problems}, query.get("q", "").casefold()
+    troubled = {row.subject for row in rows if row.has_problem}
+    words = query.get("q", "").casefold()
     texts = (" ".join(chain([row.subject], row.domains, *row.images)) for row in rows)
     chosen = [row for row, text in zip(rows, texts, strict=True) if words in text.casefold()]
     first = {row.project for row in chosen if row.subject in troubled}
@@ -56,7 +58,6 @@ async def show_overview(
         "subjects": subjects,
         "pages": pages,
         "is_grouped": not order,
-        "troubled": troubled,
         "history": history,
         "series": _index(history),
         "gone": [one for one in gone if words in one.Name.casefold()],

@@ -1,12 +1,24 @@
 """Sum up a subject's containers in a few words: its state, versions and addresses. Pure."""
 
+from collections.abc import Mapping
+
 from msgspec import Struct
 
-from sampan.wire.recorder.records import LoadPoint
-from sampan.wire.recorder.subjects import SubjectView
+from sampan.wire.recorder.records import LoadPoint, RecordedFact
+from sampan.wire.recorder.subjects import SubjectContainer, SubjectView
 
-_TONES = {"running": "well", "healthy": "well", "unhealthy": "fault", "restarting": "fault"}
-_TONES |= dict.fromkeys(("starting", "updating", "paused"), "busy")
+_TONES = {
+    **dict.fromkeys(("running", "healthy"), "well"),
+    **dict.fromkeys(("unhealthy", "restarting", "dead"), "fault"),
+    **dict.fromkeys(("starting", "updating", "paused", "crashed"), "busy"),
+}
+# What a service with such an open problem is called while it runs (recorder/facts.py).
+_TROUBLES = {
+    "crash-loop": "crash loop",
+    "update-failed": "update failed",
+    **dict.fromkeys(("oom", "memory"), "ran out of memory"),
+    **dict.fromkeys(("exited", "start-failed"), "restarted"),
+}
 _WORST_FIRST = ("fault", "busy", "end", "well")
 
 
@@ -18,20 +30,39 @@ class ServiceRow(Struct, frozen=True, kw_only=True):
     name: str
     tone: str
     state: str
+    has_problem: bool
     images: list[tuple[str, str]]  # the last part of the name, and the version
     domains: list[str]
     ports: list[int]
     latest: LoadPoint | None
 
 
-def make_row(subject: SubjectView, latest: LoadPoint | None = None) -> ServiceRow:
-    """Return the row of a subject that has containers; its worst one gives the state."""
+def make_row(
+    subject: SubjectView,
+    latest: LoadPoint | None = None,
+    problems: Mapping[str, RecordedFact] | None = None,
+) -> ServiceRow:
+    """Return the row of a subject that has containers; its worst one gives the state.
+
+    A service is never green while it or one of its sites has an open problem.
+    """
     members = subject.Containers
-    states = [(one.Health if one.State == "running" else "") or one.State for one in members]
+    problems = problems or {}
+    domains = sorted({name for member in members for name in member.Domains})
+    states = list(map(_name_state, members))
     worst = min(states, key=lambda state: _WORST_FIRST.index(_TONES.get(state, "end")))
-    tone, count = _TONES.get(worst, "end"), states.count(worst)
-    if count < len(members):
-        tone, worst = "busy" if tone == "end" else tone, f"{count} of {len(members)} {worst}"
+    tone = _TONES.get(worst, "end")
+    count = states.count(worst)
+    problem = problems.get(subject.Name)
+    is_down = any(f"site {name}" in problems for name in domains)
+    is_ended = not any(member.State in {"running", "paused", "updating"} for member in members)
+    if problem and (tone == "well" or problem.Kind == "crash-loop"):
+        worst = _TROUBLES.get(problem.Kind, "recovering")
+    elif is_down and tone == "well":
+        worst = "site down"
+    elif count < len(members):
+        tone = "busy" if tone == "end" else tone
+        worst = f"{count} of {len(members)} {worst}"
     elif count > 1:
         worst = f"{count} {worst}"
     project, _, name = subject.Name.rpartition("/")
@@ -39,13 +70,24 @@ def make_row(subject: SubjectView, latest: LoadPoint | None = None) -> ServiceRo
         subject=subject.Name,
         project=project,
         name=name or subject.Name,
-        tone=tone,
+        tone="fault" if problem or is_down else tone,
+        has_problem=bool(problem or is_down),
         state=worst,
         images=sorted({split_image(one.Image, one.Version) for one in members}),
-        domains=sorted({name for one in members for name in one.Domains}),
+        domains=domains,
         ports=sorted({port for one in members for port in one.Ports}),
-        latest=None if tone == "end" else latest,
+        latest=None if is_ended else latest,
     )
+
+
+def _name_state(container: SubjectContainer) -> str:
+    if container.State == "running":
+        return container.Health or "running"
+    if container.State != "exited" or container.ExitCode is None:
+        return container.State
+    if container.IsStopped:
+        return "stopped"
+    return "crashed" if container.ExitCode else "finished"
 
 
 def split_image(image: str, label: str = "") -> tuple[str, str]:

@@ -32,6 +32,7 @@ class _Backups(Struct, frozen=True):
     last_good: BackupRun | None
     runs: list[BackupRun]
     unsaved: list[_Unsaved]
+    is_known: bool = True
 
 
 async def show_safety(engine: EngineReader, _query: Mapping[str, str]) -> dict[str, object]:

@@ -7,6 +7,7 @@ from itertools import groupby
 
 from sampan.dashboard.engine import EngineReader, attempt
 from sampan.dashboard.logs import read_logs
+from sampan.dashboard.rows import make_row
 from sampan.errors import InvalidArgument
 from sampan.wire.recorder.records import LoadReport, RecordedFact, SubjectStory
 from sampan.wire.recorder.subjects import SubjectView
@@ -46,7 +47,7 @@ async def show_service(engine: EngineReader, query: Mapping[str, str]) -> dict[s
     )
     return {
         "story": story,
-        "subject": subject if members else None,
+        "row": make_row(subject, None, _list_problems(story)) if subject and members else None,
         "span": span,
         "spans": SPANS,
         "until": until_s,
@@ -55,6 +56,13 @@ async def show_service(engine: EngineReader, query: Mapping[str, str]) -> dict[s
         "runs": [one for at, one in enumerate(runs) if at < _MOST_RUNS or one in chosen],
         "logs": logs,
     }
+
+
+def _list_problems(story: SubjectStory) -> dict[str, RecordedFact]:
+    problems = {problem.Subject: problem for problem in story.Related}
+    if story.IsOpen and story.Headline:
+        problems[story.Subject] = story.Headline
+    return problems
 
 
 def _read_number(query: Mapping[str, str], name: str) -> int:

@@ -9,13 +9,13 @@ from sampan.recorder.store import RecorderStore
 _NAMED = "SELECT name FROM subjects WHERE"
 _SEARCHES = (
     f"{_NAMED} name = ?1",
-    # A project, which is written with its slash.
-    "SELECT DISTINCT ?1 || '/' FROM subjects WHERE substr(name, 1, length(?1) + 1) = ?1 || '/'",
     f"{_NAMED} substr(name, -length(?1) - 1) IN ('/' || ?1, ' ' || ?1)",
     """SELECT DISTINCT subject FROM records
     WHERE name = ?1 OR (length(?1) > 3 AND substr(container, 1, length(?1)) = ?1)""",
+    # A project, which is written with its slash.
+    "SELECT DISTINCT ?1 || '/' FROM subjects WHERE substr(name, 1, length(?1) + 1) = ?1 || '/'",
     # A Compose project's job, without the project.
-    f"{_NAMED} name LIKE 'job %' AND substr(name, -length(?1) - 1) IN ('-' || ?1, '_' || ?1)",
+    f"{_NAMED} name LIKE 'job %' AND substr(name, -length(?1) - 1) = '.' || ?1",
 )
 _LIKENESS = 0.65  # of three letters of which two are swapped
 

@@ -85,6 +85,7 @@ async def report_status(recorder: Recorder, coverage: BackupCoverage) -> EngineS
         DiskSize=disk.size_bytes,
         LastBackup=backups.last_good.ended_ns / 1e9 if backups and backups.last_good else 0,
         NotBackedUp=unsaved,
+        IsBackupKnown=bool(backups and backups.is_known),
         Machine=await recorder.workers.run(describe_machine, recorder.disks.describe()),
     )
 

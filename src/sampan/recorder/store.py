@@ -109,12 +109,12 @@ class RecorderStore:
                 raise Unavailable(f"the recorder's file {self.path}: {error}") from error
 
     def _move_aside(self) -> None:
-        self.close()
         stamp = datetime.now().astimezone().strftime("%Y%m%d-%H%M%S.%f")
         aside = f"{self.path}{_ASIDE}{stamp}"
         with suppress(FileNotFoundError):  # first: a new file must never meet the old log
             Path(f"{self.path}-wal").rename(f"{aside}-wal")
         self.path.rename(aside)
+        self.close()  # last: SQLite would write the log back, and delete it
         self.saved = {}
 
     def list_damaged(self) -> list[Path]:

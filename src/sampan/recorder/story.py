@@ -89,6 +89,10 @@ class Stories(Collaborator):
         states = [format_status(one.state, now_ns()) for one in members if not one.succession]
         if is_service(subject):
             story = replace(story, Now=", ".join(states[:4]) or "no container on this machine")
+        concerning = [self.problems.get(found.subject) for found in self.findings.get(subject, ())]
+        story = replace(
+            story, Related=[other.summarize() for other in concerning if other and not until_s]
+        )
         if domains := traffic.list_names(subject, members):
             asked = self.store, domains, story.Facts, min(end_s, time.time())
             with suppress(Unavailable):
@@ -113,6 +117,7 @@ class Stories(Collaborator):
             Subject=project.removesuffix("/"),
             Now="; ".join(states),
             Facts=sorted(told, key=lambda fact: fact.Time),
+            Related=list(chain.from_iterable(story.Related for story in stories)),
             Requests=list(chain.from_iterable(story.Requests for story in stories)),
         )
 
@@ -189,7 +194,10 @@ class Stories(Collaborator):
             yield Advice("See", headline.Command)
         project, _, service = subject.rpartition("/")
         updates = [one for one in told if one.Kind in {facts.UPDATED, facts.UPDATE_FAILED}]
-        findings = self.findings.get(subject, ())
+        own_command = make_command("why", subject)
+        findings = [
+            found for found in self.findings.get(subject, ()) if found.command != own_command
+        ]
         for finding in findings:
             yield Advice(clean(f"{finding.subject} {finding.what}"), finding.command)
         if members and updates and not findings and _is_blamed(updates[-1], headline):

@@ -46,6 +46,6 @@ class Inbox:
         found = [one for one in self.messages if one.get("subject") == subject]
         return [one for one in found if event in {None, one["event"]}]
 
-    def await_one(self, subject, event="problem", *, after=0):
+    def await_one(self, subject, event="problem", *, after=0, limit_s=60):
         """Return the subject's message of that kind that follows the first `after` ones."""
-        return eventually(lambda: self.list_about(subject, event)[after:])[0]
+        return eventually(lambda: self.list_about(subject, event)[after:], limit_s)[0]

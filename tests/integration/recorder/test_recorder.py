@@ -197,6 +197,20 @@ def test_a_second_disk_is_watched(night, engine, tmp_path):
         libc.umount2(tmp_path, libc.MNT_DETACH)
 
 
+def test_a_burst_of_large_events_leaves_the_file_small_and_a_crash_told(night, engine):
+    labels = {f"a.{number}": "x" * 2000 for number in range(100)}
+    body = {"Image": BUSYBOX, "Cmd": ["sleep", "600"], "Labels": labels}
+    engine.call("POST", "/containers/create?name=labelled", body)
+    engine.docker("start", "labelled")
+    for number in range(400):
+        assert engine.request("GET", "/containers/labelled/archive?path=/etc/hostname")[0] == 200
+        if number == 200:
+            night.run("amid", "exit 1")
+    night.inbox.await_one("amid")
+    assert "amid" in read_problems(engine)
+    assert len(read_files(engine)) < 20 << 20
+
+
 def test_messages_wait_for_the_receiver_across_a_killed_daemon(night, engine):
     night.inbox.status = 503
     night.run("waits", "exit 9")

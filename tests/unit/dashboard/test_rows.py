@@ -1,8 +1,10 @@
 """A subject's state and version in a few words."""
 
 import pytest
+from msgspec.structs import replace
 
 from sampan.dashboard.rows import make_row, split_image
+from sampan.wire.recorder.records import RecordedFact
 from sampan.wire.recorder.subjects import SubjectContainer, SubjectView
 
 
@@ -26,6 +28,25 @@ def make_container(state):
 def test_the_worst_container_gives_the_state(states, tone, said):
     row = make_row(SubjectView("shop/web", 0, 0, list(map(make_container, states.split()))))
     assert (row.tone, row.state) == (tone, said)
+
+
+@pytest.mark.parametrize(
+    ("state", "facts", "problem", "shown"),
+    [
+        ("running", {}, ("shop/web", "crash-loop"), ("fault", "crash loop")),
+        ("running", {"Domains": ["a.test"]}, ("site a.test", "failed"), ("fault", "site down")),
+        ("exited", {"ExitCode": 78}, ("shop/web", "exited"), ("fault", "crashed")),
+        ("exited", {"ExitCode": 78}, ("other", "exited"), ("busy", "crashed")),
+        ("exited", {"ExitCode": 0}, ("other", "exited"), ("end", "finished")),
+        ("exited", {"ExitCode": 137, "IsStopped": True}, ("other", "oom"), ("end", "stopped")),
+    ],
+)
+def test_the_colour_is_true_to_the_end_and_the_open_problems(state, facts, problem, shown):
+    subject, kind = problem
+    problems = {subject: RecordedFact(Subject=subject, Kind=kind, Time=0, What="")}
+    view = SubjectView("shop/web", 0, 0, [replace(make_container(state), **facts)])
+    row = make_row(view, None, problems)
+    assert (row.tone, row.state) == shown
 
 
 def test_a_version_is_the_tag_unless_only_the_label_has_a_number():

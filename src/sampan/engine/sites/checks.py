@@ -56,6 +56,7 @@ class SiteAnswer(Struct, frozen=True):
     failure: str = ""
     is_connected: bool = True  # with TLS, where that is spoken
     is_tls_refused: bool = False
+    is_late: bool = False
     certificate: bytes = b""  # DER
 
     def describe(self, path: str) -> str:
@@ -141,6 +142,7 @@ async def _ask(
     certificate = b""
     status = 0
     failure = ""
+    is_late = False
     try:
         connection.setblocking(False)
         async with asyncio.timeout(limit_s):
@@ -160,6 +162,7 @@ async def _ask(
             await _read_rest(reader)
     except TimeoutError:
         failure = f"doesn't answer within {limit_s:g} s"
+        is_late = True
     except ssl.SSLError:
         failure = "has no working TLS"
         return SiteAnswer(failure=failure, is_connected=False, is_tls_refused=True)
@@ -170,7 +173,7 @@ async def _ask(
             writer.transport.abort()
         else:
             connection.close()
-    return SiteAnswer(status, failure, is_connected=writer is not None, certificate=certificate)
+    return SiteAnswer(status, failure, is_connected=writer is not None, is_late=is_late, certificate=certificate)
 
 
 async def _read_status(reader: asyncio.StreamReader) -> int:

@@ -36,6 +36,7 @@ class SiteJudge(Collaborator, kw_only=True):
     was_well: bool
     fails_visitors: bool
     proxy: SiteAnswer = field(default_factory=SiteAnswer)
+    connected_s: float = -math.inf  # when Caddy last took our connection
     _asked_s: float = -math.inf
     _has_tried_front_page: bool = False
 
@@ -58,7 +59,7 @@ class SiteJudge(Collaborator, kw_only=True):
         if not route.is_asked:
             if is_overdue:
                 self._asked_s = time.monotonic()
-                self.proxy = await ask_proxy(route.name, None, self._limit_s)
+                await self._ask_proxy(route, None)
             refusal = await self._find_refusal(route, serving) if is_suspect else ""
             return fail(refusal) if refusal else self._judge_visits(visits)
         if verdicts.is_mostly_served(visits) and not is_overdue:
@@ -108,7 +109,7 @@ class SiteJudge(Collaborator, kw_only=True):
     ) -> SiteAnswer:
         """Ask through Caddy; where that says nothing about the containers, ask those."""
         is_routed = path.startswith(route.front_page)
-        self.proxy = await ask_proxy(route.name, path if is_routed else None, self._limit_s)
+        await self._ask_proxy(route, path if is_routed else None)
         if is_routed and self.proxy.is_connected and self.proxy.status not in _GUARDED:
             return self.proxy
         for container in serving:
@@ -116,6 +117,11 @@ class SiteJudge(Collaborator, kw_only=True):
             if answer.passes_check:
                 break
         return answer
+
+    async def _ask_proxy(self, route: CheckedRoute, path: str | None) -> None:
+        self.proxy = await ask_proxy(route.name, path, self._limit_s)
+        if self.proxy.is_connected or self.proxy.is_tls_refused:
+            self.connected_s = time.monotonic()
 
     async def _find_refusal(self, route: CheckedRoute, serving: Sequence[Container]) -> str:
         """Return a sentence if none of the containers takes a connection."""

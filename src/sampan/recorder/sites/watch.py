@@ -15,7 +15,7 @@ from msgspec import Struct, field
 from sampan.engine.containers.record import Container
 from sampan.engine.containers.verb import ContainerVerb, Shared
 from sampan.engine.findings import ProblemFinding
-from sampan.engine.sites.checks import CheckedRoute, SiteAnswer, list_checked_routes
+from sampan.engine.sites.checks import CheckedRoute, list_checked_routes
 from sampan.errors import Unavailable
 from sampan.lib.labels import ALERTS
 from sampan.recorder import facts
@@ -192,8 +192,10 @@ class SiteWatch(ContainerVerb, kw_only=True):
     def _find_outage(self, site: _Site) -> Iterator[ProblemFinding]:
         if (outage := site.outage) is None:
             return
-        has_lasted = outage.has_lasted(self.settings.lasting_s, time.monotonic())
-        if site.subject in self.problems or (has_lasted and not self._is_explained(site)):
+        now_s = time.monotonic()
+        if self._is_explained(site):  # once that is mended, the site gets its time to come back
+            outage.since_s = now_s
+        if site.subject in self.problems or outage.has_lasted(self.settings.lasting_s, now_s):
             command = make_command("why", find_subject(site.members[0]))
             yield ProblemFinding(site.subject, "was down", outage.reason, command, site.members)
 
@@ -206,7 +208,7 @@ class SiteWatch(ContainerVerb, kw_only=True):
         for member in site.members:
             problem = self.problems.get(find_subject(member))
             if problem and max(problem.gravity, facts.weigh(problem.fault)) > 1:
-                is_recent = time.time() - problem.fault.Time < self.settings.lasting_s
+                is_recent = time.time() - problem.fault.Time < 2 * self.settings.look_s
                 if is_recent or not member.state.pid or is_unwell(member, problem.since_s):
                     return True
         return False
@@ -225,16 +227,18 @@ class SiteWatch(ContainerVerb, kw_only=True):
                 yield ProblemFinding(subject, what, detail, _DOMAINS)
 
     def _find_silent_proxy(self) -> Iterator[ProblemFinding]:
-        answers = [site.judge.proxy for site in self._sites.values() if list_serving(site.members)]
-        is_silent = any(not (answer.is_connected or answer.is_tls_refused) for answer in answers)
-        if _PROXY in self.problems and SiteAnswer() in answers:  # not asked yet
-            is_silent = True
-        if not is_silent or _PROXYS_OWN in self.problems:
+        """Yield the problem of a Caddy that hangs. The domains report one that doesn't run."""
+        now_s = time.monotonic()
+        judges = [site.judge for site in self._sites.values() if list_serving(site.members)]
+        connected_s = max((judge.connected_s for judge in judges), default=now_s)
+        is_late = any(judge.proxy.is_late and not judge.proxy.is_connected for judge in judges)
+        if self._silent_s is None:
+            self._silent_s = now_s if is_late or _PROXY in self.problems else None
+        elif connected_s > self._silent_s:
             self._silent_s = None
+        if self._silent_s is None:
             return
-        self._silent_s = self._silent_s or time.monotonic()
-        has_lasted = time.monotonic() - self._silent_s >= self.settings.lasting_s
-        if has_lasted or _PROXY in self.problems:
+        if _PROXY in self.problems or (is_late and now_s - self._silent_s >= self.settings.lasting_s):
             detail = "Caddy runs, but takes no connection on port 443"
             yield ProblemFinding(_PROXY, "stopped answering", detail, _DOMAINS)
 

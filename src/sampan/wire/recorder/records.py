@@ -72,6 +72,7 @@ class EngineStatus(Wire, frozen=True, kw_only=True):
     DiskSize: int
     LastBackup: float
     NotBackedUp: list[str]
+    IsBackupKnown: bool = True  # False: `LastBackup` has yet to be read from the repository
     Machine: MachineView | None = None
 
 
@@ -92,6 +93,7 @@ class SubjectStory(Wire, frozen=True, kw_only=True):
     Headline: RecordedFact | None = None
     IsOpen: bool = False  # the headline is an open problem
     Over: RecordedFact | None = None  # the end of the headline's problem
+    Related: list[RecordedFact] = []  # other subjects' open problems that concern it
     IsGuess: bool = False  # the asked name is only near the subject's
     Requests: list[RequestSum] = []
     Context: str = ""

@@ -103,10 +103,11 @@ def run_status(context: Context, flags: Flags, _arguments: list[str]) -> int:
         advice = [_point(paint("!", _YELLOW), x["Text"], x["Command"]) for x in status["Advice"]]
         last_s = status["LastBackup"]
         backup = f"{format_span(time.time() - last_s)} ago, {format_moment(last_s)}"
+        lack = "none" if status.get("IsBackupKnown", True) else "not known yet"
         figures = (
             f"Containers   {status['Running']} running, {status['Stopped']} stopped\n"
             f"{_list_machine(status)}"
-            f"Last backup  {backup if last_s else 'none'}\n"
+            f"Last backup  {backup if last_s else lack}\n"
         )
         parts = [_list_problems(status["Problems"]), _list_recent(status["Recent"])]
         parts += ["".join(["Advice\n", *advice]) if advice else "", figures]
@@ -146,6 +147,8 @@ def run_why(context: Context, flags: Flags, words: list[str]) -> None:
     first = f"{_tell(headline, story['Context']) if headline else nothing}.\n"
     if over := story.get("Over"):
         first = f"{paint(wording.tell_over(over['What'], over['Time']), _GREEN)} {first}"
+    related = "".join(f"{paint('✗', _RED)} {_tell(fact)}.\n" for fact in story.get("Related", ()))
+    first = first + related if story.get("IsOpen") else related + first
     if story.get("IsGuess"):
         context.err(f"Nothing is recorded about {' '.join(words)}. The nearest is {subject}.\n")
     requests = "".join(map(_tell_requests, story.get("Requests", ())))

@@ -1,0 +1,286 @@
+"""A night of sites behind a real Caddy, beside the faults of containers, updates and jobs.
+
+The sites are busybox's web server with a script that the owner can break. Visitors come from a
+second machine. With the default `calm`, the delay of each alert is measured too.
+"""
+
+import http.client
+import os
+import random
+import signal
+import ssl
+import tempfile
+import time
+from contextlib import ExitStack, closing, contextmanager, suppress
+from pathlib import Path
+
+from bench.reliability import nights
+from bench.reliability.outcome import eventually, run_clients
+from integration.harness import BUSYBOX
+from integration.internet.servers import Server
+from integration.recorder.inbox import Inbox
+from integration.updates.test_automatic import Releasing
+from sampan.engine.domains.caddy import Caddy
+from sampan.linux import namespaces
+
+LONGEST_DELAY_S = 180
+# Every path is answered by one script, as /tmp/mode says. /tmp/asked lists the user agents.
+APP = r"""
+mkdir -p /tmp/www/cgi-bin; cd /tmp/www; [ -e /tmp/mode ] || echo ${MODE:-well} >/tmp/mode
+cat >cgi-bin/index.cgi <<'END'
+#!/bin/sh
+echo "$HTTP_USER_AGENT" >>/tmp/asked
+answer() { printf 'Status: %s X\r\nContent-Type: text/plain\r\n\r\nhello\n' $1; exit; }
+case $(cat /tmp/mode):$REQUEST_URI in
+  *:/broken*|broken:*|pages:/|api:/) answer 500 ;;
+  hung:*) while grep -q hung /tmp/mode; do sleep 1; done ;;
+  sick:/healthz*) answer 404 ;;
+esac
+answer 200
+END
+chmod +x cgi-bin/index.cgi
+for name in broken healthz api; do mkdir -p $name; done
+trap 'exit 0' TERM USR1
+httpd -p ${PORT:-80}; sleep 99999 & wait
+"""
+
+
+class SiteNight(nights.Night):
+    def serve(self, name, *flags, mode="well"):
+        labels = ("-l", f"org.sampan.domain={name}.test:80", "-e", f"MODE={mode}")
+        self.docker("run", "-d", "--name", name, *labels, *flags, BUSYBOX, "sh", "-c", APP)
+
+    def set_mode(self, name, mode):
+        self.docker("exec", name, "sh", "-c", f"echo {mode} >/tmp/mode")
+
+    def visit(self, name, path="/"):
+        """Return the status that a visitor gets; 0 for none."""
+        trust = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        trust.check_hostname = False
+        trust.verify_mode = ssl.CERT_NONE
+        visitor = self.engine.visitor
+        with (
+            suppress(OSError, http.client.HTTPException),
+            closing(http.client.HTTPConnection(f"{name}.test")) as connection,
+        ):
+            connection.sock = visitor.connect(visitor.router, 443, timeout_s=20)
+            connection.sock = trust.wrap_socket(connection.sock, server_hostname=f"{name}.test")
+            connection.request("GET", path if path == "/" or "?" in path else f"{path}/")
+            answer = connection.getresponse()
+            answer.read()
+            return answer.status
+        return 0
+
+    def await_status(self, name, status, path="/"):
+        assert eventually(lambda: self.visit(name, path) == status, 90), f"no {status} from {name}"
+
+    def count_own_requests(self, name):
+        return self.docker("exec", name, "cat", "/tmp/asked", check=False).stdout.count("sampan")
+
+    def await_own_request(self, name):
+        """Wait until the engine has seen the site's first answers."""
+        deadline = time.monotonic() + 180
+        while self.count_own_requests(name) < 2:
+            assert time.monotonic() < deadline, f"{name} isn't asked"
+            time.sleep(1)
+
+    def linger(self, name="", *paths):
+        """Wait for longer than an outage takes to be told, with visits to these paths."""
+        deadline = time.monotonic() + self.calm_s * 0.6 + 1
+        while time.monotonic() < deadline:
+            for path in paths:
+                self.visit(name, path)
+            time.sleep(self.calm_s / 200)
+
+    @contextmanager
+    def visiting(self, name, *paths):
+        """Let visitors ask for these paths all the time."""
+
+        def visit(_chance, _number):
+            for path in paths:
+                self.visit(name, path)
+            time.sleep(self.calm_s / 200)
+
+        with run_clients([visit], self.outcome):
+            yield
+
+
+# --- faults ---------------------------------------------------------------------------------------
+
+
+def _break_by_mode(night, name, mode, pattern, *flags):
+    night.serve(name, *flags)
+    night.await_own_request(name)
+    night.set_mode(name, mode)
+    yield f"site {name}.test", pattern
+    night.set_mode(name, "well")
+    try:
+        yield "answered again"
+    finally:
+        night.docker("rm", "-f", name)
+
+
+def server_errors(night, name):
+    yield from _break_by_mode(night, name, "broken", r"/ answers with status 500")
+
+
+def hung_server(night, name):
+    yield from _break_by_mode(night, name, "hung", r"/ doesn't answer within")
+
+
+def failing_check(night, name):
+    check = "-l=org.sampan.domain.check=/healthz/"
+    yield from _break_by_mode(night, name, "sick", r"/healthz/ answers with status 404", check)
+
+
+def broken_behind_a_good_check(night, name):
+    with night.visiting(name, "/"):
+        check = "-l=org.sampan.domain.check=/healthz/"
+        yield from _break_by_mode(night, name, "pages", r"/ answers with status 500", check)
+
+
+def only_visitors_tell(night, name):
+    night.serve(name, "-l=org.sampan.domain.check=off")
+    night.await_status(name, 200)
+    with night.visiting(name, "/"):
+        night.set_mode(name, "broken")
+        yield f"site {name}.test", r"visitors get only errors"
+        night.set_mode(name, "well")
+        try:
+            yield "answered again"
+        finally:
+            night.outcome.check(not night.count_own_requests(name), f"{name} was asked")
+            night.docker("rm", "-f", name)
+
+
+def wrong_port(night, name):
+    night.serve(name, "-e", "PORT=81")
+    yield f"site {name}.test", r"takes no connection on port 80"
+    night.docker("rm", "-f", name)
+    yield "was removed"
+
+
+def left_paused(night, name):
+    night.serve(name)
+    night.docker("pause", name)
+    yield f"site {name}.test", r"is paused"
+    night.docker("unpause", name)
+    try:
+        yield "answered again"
+    finally:
+        night.docker("rm", "-f", name)
+
+
+def ended_without_error(night, name):
+    night.serve(name, "--restart", "on-failure")
+    night.await_own_request(name)
+    os.kill(night.engine.read_state(name)["Pid"], signal.SIGUSR1)
+    yield f"site {name}.test", r"has ended with status 0"
+    night.docker("stop", name)
+    try:
+        yield "was stopped"
+    finally:
+        night.docker("rm", name)
+
+
+def crashed_site(night, name):
+    """The crash is the one message; its site gives no second."""
+    night.serve(name)
+    os.kill(night.engine.read_state(name)["Pid"], signal.SIGKILL)
+    yield name, r"exited at \S+ with status 137"
+    night.linger()
+    night.docker("start", name)
+    try:
+        yield "recovered"
+    finally:
+        night.docker("rm", "-f", name)
+
+
+# --- harmless events ------------------------------------------------------------------------------
+
+
+def scanner(night, name):
+    night.serve(name)
+    night.await_status(name, 500, "/broken")
+    night.linger(name, "/broken")
+    night.docker("rm", "-f", name)
+
+
+def no_front_page(night, name):
+    night.serve(name, mode="api")
+    night.await_status(name, 200, "/api")
+    night.linger()
+    night.docker("rm", "-f", name)
+
+
+def stopped_by_its_owner(night, name):
+    night.serve(name)
+    night.await_status(name, 200)
+    night.docker("stop", name)
+    night.linger(name, "/")
+    night.docker("rm", name)
+
+
+def short_outage(night, name):
+    night.serve(name)
+    night.await_status(name, 200)
+    night.docker("restart", name)
+    night.linger()
+    night.docker("rm", "-f", name)
+
+
+def silenced_site(night, name):
+    night.serve(name, "-e", "PORT=81", "-l=org.sampan.alerts=false")
+    night.linger()
+    night.docker("rm", "-f", name)
+
+
+SITE_FAULTS = [
+    *(server_errors, hung_server, failing_check, broken_behind_a_good_check, only_visitors_tell),
+    *(wrong_port, left_paused, ended_without_error, crashed_site),
+]
+SITE_WORKS = [scanner, no_front_page, stopped_by_its_owner, short_outage, silenced_site]
+
+
+def frozen_proxy(night, name):
+    """This silences all sites, so it is done alone."""
+    night.serve(name)
+    night.await_own_request(name)
+    caddy = Caddy(night.engine.home / "data/domains/caddy").find_pid()
+    os.kill(caddy, signal.SIGSTOP)
+    try:
+        yield "the proxy", r"stopped answering"
+    finally:
+        os.kill(caddy, signal.SIGCONT)
+    try:
+        yield "answered again"
+    finally:
+        night.docker("rm", "-f", name)
+
+
+@contextmanager
+def open_site_night(calm="5m"):
+    options = ("--recorder", f"calm={calm}", "--update-interval", "5s")
+    with ExitStack() as stack:
+        server = stack.enter_context(Server("--domains", "acme=internal", *options).running())
+        with namespaces.enter_netns_at(server.place.path):
+            inbox = Inbox()
+            registry = Releasing()
+        stack.enter_context(inbox)
+        stack.enter_context(registry)
+        folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))
+        yield SiteNight(server, inbox, registry, folder, calm)
+
+
+def site_nights(calm, seed):
+    """Let all failures and harmless events happen at once, and then the proxy's."""
+    apart = {nights.failed_backup, nights.full_disk, nights.backup_and_test}
+    plan = [work for work in nights.FAULTS + nights.WORKS if work not in apart]
+    plan += SITE_FAULTS + SITE_WORKS
+    chance = random.Random(seed)
+    chance.shuffle(plan)
+    with open_site_night(calm) as night:
+        outcome = nights.live_through(night, plan, chance, owners=len(plan), finale=[frozen_proxy])
+    delay_s = outcome.figures[nights.DELAY]
+    outcome.check(delay_s <= LONGEST_DELAY_S, f"an alert took {delay_s} s")
+    return outcome

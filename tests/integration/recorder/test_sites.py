@@ -1,0 +1,64 @@
+"""Sites behind a real Caddy: their outages, their requests, and what is no outage."""
+
+import random
+import signal
+
+import pytest
+
+from bench.reliability import nights, site_nights
+from integration.harness import eventually
+
+pytestmark = pytest.mark.timeout(400)
+
+
+@pytest.fixture(scope="module")
+def night():
+    with site_nights.open_site_night(calm="8s") as opened:
+        yield opened
+
+
+def test_each_outage_gives_one_alert_and_harmless_events_none(night):
+    plan = site_nights.SITE_FAULTS + site_nights.SITE_WORKS
+    faults = nights.live_through(night, plan, random.Random(1), owners=6).faults
+    assert not faults, "\n".join(faults)
+
+
+def test_requests_are_counted_once_without_their_visitors_and_shown(night):
+    server = night.engine
+    night.serve("counted")
+    night.await_status("counted", 200)
+
+    def read_sum():
+        [sums] = server.call("GET", "/sampan/history?name=counted.test")["Requests"]
+        return sums["Count"], sums["Errors"]
+
+    before = eventually(lambda: read_sum()[0] and read_sum())
+    server.restart(signal.SIGTERM)
+    for path in ("/?secret=s3cret", "/", "/", "/broken"):
+        night.visit("counted", path)
+    expected = before[0] + 4, before[1] + 1
+    eventually(lambda: read_sum() == expected)
+    why = server.sampan("why", "countde")
+    assert "The nearest is counted" in why.stderr
+    assert f"counted.test in the last hour: {expected[0]} requests" in why.stdout
+    chart = server.sampan("stats", "--since", "1h", "counted").stdout
+    assert all(f"\n  {row}" in chart for row in ("Deploys", "Count", "5xx", "Time"))
+    kept = b"".join(file.read_bytes() for file in (server.home / "data").glob("recorder.db*"))
+    kept += (server.home / "data/domains/caddy/run/requests.log").read_bytes()
+    assert (b"s3cret" in kept, server.visitor.ipv4.encode() in kept) == (False, False)
+    server.docker("rm", "-f", "counted")
+
+
+def test_an_open_outage_outlives_the_daemon_and_the_story_tells_when_it_is_over(night):
+    server = night.engine
+    night.serve("lasting")
+    night.await_own_request("lasting")
+    night.set_mode("lasting", "broken")
+    night.inbox.await_one("site lasting.test")
+    server.restart()
+    assert "site lasting.test was down" in server.sampan("why", "lasting").stdout
+    night.set_mode("lasting", "well")
+    night.inbox.await_one("site lasting.test", "resolved")
+    assert len(night.inbox.list_about("site lasting.test")) == 2
+    assert night.why("site lasting.test").startswith("Over since ")
+    server.docker("rm", "-f", "lasting")
