@@ -36,7 +36,7 @@ def test_a_laptop_sees_an_engine_through_ssh_with_few_logins(file_engine, tmp_pa
                 served.read()
             assert sshd.log.read_text().count("Accepted") == logins
             engine.restart()
-            assert "far exited" in served.read()
+            assert "far finished" in served.read()
             assert served.stop(signal.SIGINT) == 0
         assert served.log.read_text() == f"{served.address}\n"
         eventually(lambda: sshd.log.read_text().count("Disconnected from") > logins)

@@ -56,7 +56,7 @@ def live_night(engine, registry, folder):
     run("wiki", *waits, image=registry.release("wiki:2.0.0", r"-e '\033[31mred\033[0m ink'"))
     registry.release("wiki:2.1.0", "new")
     odd = (f"{COMPOSE}project={ODD_PROJECT}", f"{COMPOSE}service=a&b")
-    run("odd", *odd, script=f"echo '{MARKUP}'; exit 4")
+    run("odd", *odd, script=f"seq 20; echo '{MARKUP}'; exit 4")
     run("gone", script="echo last words")
     engine.sampan("volume", "create", "scratch")
     engine.sampan("backup", "--to", folder / "backups", "--exclude", "scratch")
@@ -86,7 +86,8 @@ def test_an_empty_engine_shows_how_to_begin(night):
 
 
 def test_the_overview_says_what_status_says(night):
-    *sentences, containers, _disk, _backup = list_said(night, "status")
+    *lines, containers, _machine, _memory, _disk, _backup = list_said(night, "status")
+    sentences = [line for line in lines if " why " not in line]  # the page has links for these
     page = AGE.sub("", night.served.read())
     assert sentences[0] == "1 problem"
     assert [line for line in sentences if AGE.sub("", line) not in page] == []
@@ -94,6 +95,13 @@ def test_the_overview_says_what_status_says(night):
     assert re.search(r"shop web running web 1\.4\.1 [\d.]+ % [\d.]+ [kM]B", page)
     assert "Gone, but recorded gone" in page
     assert re.search(r"Disk by kind Images.*Trash", page)
+
+
+def test_a_banner_is_red_only_while_its_problem_is_open(night):
+    recovered, crashed = (night.served.get(path)[1] for path in (PAGES[1], PAGES[3]))
+    assert 'class="card verdict well"' in recovered
+    assert "Over since " in recovered
+    assert 'class="card verdict fault"' in crashed
 
 
 def test_the_overview_is_filtered_and_sorted(night):
@@ -177,11 +185,11 @@ def test_the_pages_change_nothing_and_show_no_environment(night):
 
 @pytest.mark.parametrize("shell", ["sh", "bash", "zsh", "fish"])
 def test_a_command_can_be_pasted_whatever_a_name_holds(night, shell, tmp_path):
-    command = list_commands(night.served.get()[1])[0]
+    command = list_commands(night.served.get(PAGES[3])[1])[0]
     environment = {"PATH": f"{SAMPAN.parent}:{os.environ['PATH']}", "HOME": str(tmp_path)}
     words = [program(shell), *["--no-config"] * (shell == "fish"), "-c", command]
     said = subprocess.check_output(words, env=environment, cwd=tmp_path, text=True)
-    assert said.startswith(f"{ODD} exited")
+    assert said.endswith(f"20\n{MARKUP}\n")
     assert not (tmp_path / "pwned").exists()
 
 

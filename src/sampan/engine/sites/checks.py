@@ -173,7 +173,9 @@ async def _ask(
             writer.transport.abort()
         else:
             connection.close()
-    return SiteAnswer(status, failure, is_connected=writer is not None, is_late=is_late, certificate=certificate)
+    return SiteAnswer(
+        status, failure, is_connected=writer is not None, is_late=is_late, certificate=certificate
+    )
 
 
 async def _read_status(reader: asyncio.StreamReader) -> int:

@@ -238,7 +238,9 @@ class SiteWatch(ContainerVerb, kw_only=True):
             self._silent_s = None
         if self._silent_s is None:
             return
-        if _PROXY in self.problems or (is_late and now_s - self._silent_s >= self.settings.lasting_s):
+        if _PROXY in self.problems or (
+            is_late and now_s - self._silent_s >= self.settings.lasting_s
+        ):
             detail = "Caddy runs, but takes no connection on port 443"
             yield ProblemFinding(_PROXY, "stopped answering", detail, _DOMAINS)
 
