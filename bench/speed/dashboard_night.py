@@ -1,7 +1,7 @@
 """A small server after a month, and after a night in which an automatic update failed.
 
 Containers, updates, backups, jobs and the trash are a real engine's, whose clock is moved through
-the month. Only the load is made up, since it is sampled in real time.
+the month. Only the load and the requests are made up, since they are counted in real time.
 """
 
 import math
@@ -115,6 +115,7 @@ class Harbour(Server):
         """Replace the recorded load by a month of busy days and quiet nights."""
         self.stop()
         chance, now_s, rows = random.Random(4), time.time(), []
+        requests = []
         for subject, (_, cpu, megabytes, traffic, more) in SERVICES.items():
             limit = int(more.partition("m,")[0].removeprefix("mem_limit: ")) if "m," in more else 0
             for step_s, kept_s in STEPS_S.items():
@@ -130,10 +131,16 @@ class Harbour(Server):
                     load = cpu * 100 * busy, peak, used, used * 1.03, limit * 1024
                     flow = traffic * 300 * busy, traffic * 1000 * busy * chance.uniform(0.9, 1.1)
                     rows.append((step_s, slot, *map(int, (*load, *flow)), subject))
+                    if subject == "shop/web":
+                        count = int(step_s * 9 * busy)
+                        spent_ms = int(count * (30 + 25 * busy) * chance.uniform(0.9, 1.1))
+                        errors = int(count * 0.002 * chance.random())
+                        requests.append((step_s, slot, "shop.example.com", count, errors, spent_ms))
         with closing(RecorderStore(self.home / "data/recorder.db")) as store, store.using() as file:
             file.execute("DELETE FROM samples")
             added = "SELECT ?, ?, id, 1, ?, ?, ?, ?, ?, ?, ? FROM subjects WHERE name = ?"
             file.executemany(f"INSERT INTO samples {added}", rows)
+            file.executemany("INSERT OR REPLACE INTO requests VALUES (?, ?, ?, ?, ?, ?)", requests)
         self.start()
 
 

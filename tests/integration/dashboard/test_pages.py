@@ -56,7 +56,7 @@ def live_night(engine, registry, folder):
     run("wiki", *waits, image=registry.release("wiki:2.0.0", r"-e '\033[31mred\033[0m ink'"))
     registry.release("wiki:2.1.0", "new")
     odd = (f"{COMPOSE}project={ODD_PROJECT}", f"{COMPOSE}service=a&b")
-    run("odd", *odd, script=f"seq 20; echo '{MARKUP}'; exit 4")
+    run("odd", *odd, script=f"echo '{MARKUP}'; seq 20; echo '{MARKUP}'; exit 4")
     run("gone", script="echo last words")
     engine.sampan("volume", "create", "scratch")
     engine.sampan("backup", "--to", folder / "backups", "--exclude", "scratch")

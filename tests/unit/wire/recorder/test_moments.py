@@ -29,5 +29,5 @@ def test_what_labels_take_and_why_prints_is_a_moment(text, moment):
 
 @pytest.mark.parametrize("text", ["", "soon", "31 Nov", "3 Foo", "25:00", "1M", "on "])
 def test_other_words_are_refused(text):
-    with pytest.raises(ValueError):  # noqa: PT011 - its words aren't shown
+    with pytest.raises(ValueError):
         parse_past_moment_s(text, NOW_S)
