@@ -298,9 +298,9 @@ class Recorder(ContainerVerb, kw_only=True, dict=True):
         swarm = self.events.swarm_judges[-1]() if self.events.swarm_judges else None
         self._judge_swarm(swarm or {})
         held = set(self.watches.group_by_service())
-        if sites := await self._open_sites():
-            await sites.look()
-            held |= sites.list_ailing()
+        if self._sites:
+            await self._sites.look()
+            held |= self._sites.list_ailing()
         return self.problems.review(self.registry.list_all(), swarm, time.monotonic(), held)
 
     def _measure(self, runs: list[tuple[Container, str]], containers: Sequence[Container]) -> None:
@@ -311,28 +311,22 @@ class Recorder(ContainerVerb, kw_only=True, dict=True):
                 self.journal.add_samples(self.sampler.take_samples())
             self.journal.expire(containers)
 
-    async def _open_sites(self) -> "SiteWatch | None":
-        """Return the sites' watch, once there has been a domain or a problem of one."""
+    async def _find_outages(self) -> list[ProblemFinding]:
+        """Ask the sites' watch, which is made once there is a domain or a problem of one."""
         if self._sites is None:
             has_domain = any(DOMAIN in container.own_labels for container in self.registry.list())
-            if has_domain or self._list_site_problems():
-                from sampan.recorder.sites.watch import open_site_watch
+            has_problem = any(problem.watch == _SITES for problem in self.problems.open.values())
+            if not (has_domain or has_problem):
+                return []
+            from sampan.recorder.sites.watch import open_site_watch
 
-                self._sites = await open_site_watch(
-                    self._get_shared(), self.settings, self.journal.store, self.problems.open
-                )
-        return self._sites
-
-    def _list_site_problems(self) -> list[facts.Problem]:
-        return [problem for problem in self.problems.open.values() if problem.watch == _SITES]
-
-    async def _find_outages(self) -> list[ProblemFinding]:
-        if self._sites is None:
-            return [problem.carry_on() for problem in self._list_site_problems()]
+            self._sites = await open_site_watch(
+                self._get_shared(), self.settings, self.journal.store, self.problems.open
+            )
         return self._sites.find()
 
     def _word_outages_end(self, subject: str) -> str:
-        assert self._sites is not None  # until then, each problem is carried on
+        assert self._sites is not None  # it is made for any such problem
         return self._sites.word_end(subject)
 
     async def _find_damage(self) -> list[ProblemFinding]:

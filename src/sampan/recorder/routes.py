@@ -99,6 +99,7 @@ class RecorderRouter(Collaborator, kw_only=True):
     async def _tell_story(self, call: EngineCall) -> object:
         from sampan.recorder.names import NothingRecorded
 
+        await self.recorder.refresh()  # for the findings that concern the subject
         is_guess = False
         try:
             subject = await self._find_subject(call.text("name"))

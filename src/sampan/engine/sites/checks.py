@@ -60,13 +60,13 @@ class SiteAnswer(Struct, frozen=True):
     certificate: bytes = b""  # DER
 
     def describe(self, path: str) -> str:
-        return (
-            f"{path} answers with status {self.status}" if self.status else f"{path} {self.failure}"
-        )
+        if self.status:
+            return f"GET {path} answers with status {self.status}"
+        return f"GET {path} {self.failure}"
 
     @property
     def passes_check(self) -> bool:
-        """Whether this is a good answer from a path that the owner has named."""
+        """Tell whether this is a good answer from a path that the owner has named."""
         return 200 <= self.status < 400
 
 
