@@ -68,6 +68,7 @@ class World:
         self.hub, self.rootfs, self.lister = wiring._hub, wiring.rootfs, wiring.lister
         self.updater, self.restorer = wiring._updater, wiring.restorer
         self.pauser, self.waiter = Pauser(**self.shared), Waiter(**self.shared)
+        self.execs = wiring._execs
         self.renamer = Renamer(**self.shared, networking=wiring._networking)
         self.views = RootViews(**self.shared, rootfs=self.rootfs)
         self.archives = Archives(**self.shared, views=self.views)

@@ -12,6 +12,7 @@ from sampan.engine.containers.record import AFTER, Succession
 from sampan.errors import Conflict
 from sampan.volumes.places import DataPlace
 from sampan.wire.containers import HealthConfig
+from sampan.wire.execs import ExecCreate
 
 pytestmark = pytest.mark.anyio
 
@@ -108,3 +109,25 @@ async def test_it_ends_with_the_daemon(world, monitor_thaws):
     assert not after.state(db).frozen
     world.shared["claims"].freezes._frozen.clear()
     await holding.__aexit__(None, None, None)
+
+
+async def test_a_restart_policy_waits_while_somebody_is_alone_in_the_data(world, tmp_path):
+    looping = await world.run("true", restart="always", Binds=[f"{tmp_path}:/data"])
+    place = DataPlace("data", tmp_path)
+    async with world.shared["claims"].be_alone([place], "restored", own=[looping]):
+        await eventually(lambda: looping not in world.live.starts and not world.state(looping).pid)
+        started_ns = world.state(looping).started_ns
+        await eventually(lambda: looping not in world.starter.restarts._waits)  # it is due
+        await asyncio.sleep(0.5)
+        assert world.state(looping).started_ns == started_ns
+    await eventually(lambda: world.state(looping).started_ns != started_ns)
+    await world.stopper.stop(looping)
+
+
+async def test_an_exec_waits_for_its_end(world):
+    db = await world.run(*WRITE)
+    async with hold(world):
+        creating = asyncio.create_task(world.execs.create(db, ExecCreate(Cmd=["true"])))
+        await asyncio.wait([creating], timeout=0.3)
+        assert not creating.done()
+    await creating

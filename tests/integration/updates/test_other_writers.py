@@ -2,6 +2,7 @@
 
 import json
 import shlex
+import time
 
 import pytest
 
@@ -178,3 +179,26 @@ def test_no_rollback_replaces_a_volume_under_a_writer(engine, tmp_path, mount):
     engine.start_idle("database", "-v", f"{source}:/d")
     refused = engine.sampan("volume", "rollback", "pgv", check=False)
     assert "volume pgv is in use by running containers: database" in refused.stderr
+
+
+def test_a_version_that_never_ran_has_nothing_set_back(engine, tmp_path):
+    site = Writer(engine, tmp_path, "./share", update="snapshot: true")
+    site.file.write_text(site.file.read_text().replace("sh /script", "/missing"))
+    written = []
+    with site.spawn("up", "-d") as client:
+        while client.poll() is None:
+            written.append(site.data / f"scan-{len(written)}")
+            written[-1].mkdir()
+            time.sleep(0.005)
+        said = client.stderr.read().decode()
+    assert ("was undone" in said, "Data:" in said) == (True, False)
+    assert all(folder.exists() for folder in written)
+
+
+def test_the_trash_replaces_no_volume_under_a_writer(engine):
+    engine.docker("volume", "create", "files")
+    engine.docker("volume", "rm", "files")
+    engine.docker("volume", "create", "files")
+    engine.start_idle("agent", "-v", f"{engine.home}/data/volumes/files/_data:/d")
+    refused = engine.sampan("trash", "restore", "--replace", "files", check=False)
+    assert "volume files is in use by running containers: agent" in refused.stderr

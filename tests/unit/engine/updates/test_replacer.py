@@ -1,0 +1,30 @@
+import asyncio
+from unittest.mock import AsyncMock
+
+from msgspec.structs import replace
+
+from sampan.engine.containers.record import BESIDE, RETIRED, MountPoint, RunState, Succession
+from sampan.engine.updates.replacer import ReplaceOptions, Replacer
+from unit.engine.containers.samples import container
+
+PARTS = ("creator", "starter", "stopper", "remover", "undoer", "histories", "watch", "handover")
+
+
+async def test_a_successor_waits_for_an_earlier_version_that_drains_on_its_data(
+    shared, registry, tmp_path
+):
+    mounts = (MountPoint("bind", "/d", source=str(tmp_path)),)
+    old = container("web", state=RunState(pid=7))
+    draining = container("first", state=RunState(pid=8), mounts=mounts)
+    draining = replace(draining, succession=Succession(RETIRED, old.id, "web"))
+    new = replace(container("third", mounts=mounts), succession=Succession(BESIDE, old.id, "web"))
+    await registry.add(old, draining, new)
+    shared["live"].tasks[draining.id] = object()
+    replacer = Replacer(**shared, **{part: AsyncMock() for part in PARTS})
+    starting = asyncio.create_task(replacer._start(old, new, ReplaceOptions()))
+    await asyncio.wait([starting], timeout=0.3)
+    replacer.starter.start.assert_not_awaited()
+    del shared["live"].tasks[draining.id]
+    shared["live"].starts.wake_waiters()
+    await starting
+    replacer.starter.start.assert_awaited_once_with(new.id)
