@@ -47,6 +47,8 @@ dashboard | recorder.dashboard:DASHBOARD | - | Show status, load, logs and backu
 diff | containers.tree:DIFF | container - | \
     Inspect changes to files or directories on a container's filesystem
 domains | system.domains:DOMAINS | - | List domains, their containers and certificates
+domains password | system.domains:PASSWORD | - | Print the label that guards a domain by a password
+domains release | system.domains:RELEASE | - | Open a path whose container with the login is gone
 events | system.events:EVENTS | - | Get real time events from the server
 export | containers.tree:EXPORT | container - | Export a container's filesystem as a tar archive
 history | images.history:HISTORY | image - | Show the history of an image
@@ -294,6 +296,7 @@ GROUPS = {
     "container": "Manage containers",
     "context": "Manage contexts: names for engines",
     "hub": "Run and manage a registry with accounts",
+    "domains": "List domains, and guard them",
     "image": "Manage images",
     "job": "Manage jobs: containers that run on request or on a schedule",
     "manifest": "Manage image manifests and manifest lists",

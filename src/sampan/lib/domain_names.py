@@ -1,37 +1,42 @@
-"""Parse the label `org.sampan.domain`: `shop.example.com[:PORT]`, several with commas.
+"""Parse the labels of domains, such as `org.sampan.domain=shop.example.com[:PORT][/PATH]`.
 
-Whatever passes has only letters, digits, hyphens and dots, so it is never syntax in a Caddyfile.
+Whatever passes has no spaces, quotes or braces, so it is never syntax in a Caddyfile.
 """
 
 from sampan.lib.text.latepattern import compile_late
 
-DOMAIN_FORM = "names such as shop.example.com[:PORT], with commas; no wildcards or paths"
+DOMAIN_FORM = "names such as shop.example.com[:PORT][/PATH], with commas; no wildcards"
 NAMES_FORM = "names such as www.example.com, with commas"
 LOGIN_FORM = "USER:HASH, as `sampan domains password USER` prints it"
 PROTOCOLS = ("http", "https", "h2c")
 USER_NAME = compile_late(r"\w[\w.@+-]{0,63}")
 
 _BCRYPT = compile_late(r"\$2[aby]\$(?:0[4-9]|1[0-6])\$[./A-Za-z0-9]{53}")
-_ENTRY = compile_late(r"(?:https://)?([^:/]+?)\.?(?::([0-9]{1,5}))?/?")
+_ENTRY = compile_late(r"(?i:https://)?([^:/]+)(?::([0-9]{1,5}))?((?:/[A-Za-z0-9._~-]+)*)/?")
 _PART = r"[a-z0-9](?:[a-z0-9-]{0,61}[a-z0-9])?"
 _NAME = compile_late(rf"localhost|(?:{_PART}\.)+(?=[a-z]){_PART}")
 _LONGEST = 253
 _MOST_PORT = 65535
 
 
-def parse_domains(text: str) -> dict[str, int]:
-    """Return the container's port by name, 0 where none is given. Raises ValueError."""
-    found: dict[str, int] = {}
-    for entry in filter(None, map(str.strip, text.lower().split(","))):
+def parse_domains(text: str) -> dict[tuple[str, str], int]:
+    """Return the container's port by name and path, 0 where none is given. Raises ValueError."""
+    routes: dict[tuple[str, str], int] = {}
+    ports: dict[str, int] = {}
+    for entry in filter(None, map(str.strip, text.split(","))):
         if not (parts := _ENTRY.fullmatch(entry)):
             raise ValueError(entry)
         name = tidy_name(parts[1])
         port = int(parts[2] or 0)
-        if parts[2] and not 0 < port <= _MOST_PORT:
+        path = parts[3]
+        if (parts[2] and not 0 < port <= _MOST_PORT) or "./" in f"{path}/":
             raise ValueError(entry)
-        if found.setdefault(name, port) != port:
+        place = name + path.lower()
+        if place not in ports:
+            ports[place] = routes[name, path] = port
+        elif ports[place] != port:
             raise ValueError(entry)
-    return found
+    return routes
 
 
 def tidy_name(text: str) -> str:
@@ -89,5 +94,7 @@ def is_decodable(name: str) -> bool:
 
 def tidy_domains(text: str) -> str:
     """Return the label's value in one spelling; an empty one has no names. Raises ValueError."""
-    found = parse_domains(text)
-    return ",".join(f"{name}:{port}" if port else name for name, port in found.items())
+    routes = parse_domains(text).items()
+    return ",".join(
+        f"{name}:{port}{path}" if port else name + path for (name, path), port in routes
+    )

@@ -20,6 +20,7 @@ from sampan.engine.domains.caddy import Caddy
 
 PEBBLE = "198.18.77.2"  # the visitor
 _QUICK = {"PEBBLE_VA_NOSLEEP": "1", "PEBBLE_WFE_NONCEREJECT": "0"}
+_SLOW = {"PEBBLE_VA_SLEEPTIME": "4", "PEBBLE_WFE_NONCEREJECT": "0"}  # seconds, at most
 
 
 class WebServer(Server):
@@ -41,7 +42,7 @@ class WebServer(Server):
         (self.home / "daemon.json").write_text(json.dumps({"domains": settings}))
 
     @contextmanager
-    def running_authority(self, *, lifetime_s=90 * 86400):
+    def running_authority(self, *, lifetime_s=90 * 86400, is_slow=False):
         both = self.home / "pebble.pem"
         self.pebbles_own.issue_cert(PEBBLE).private_key_and_cert_chain_pem.write_to_path(both)
         settings = {"certificate": str(both), "privateKey": str(both), "tlsPort": 443}
@@ -52,15 +53,17 @@ class WebServer(Server):
         acme = ["-config", self.home / "pebble.json", "-dnsserver", "127.0.0.1:8053"]
         with ExitStack() as running:
             running.enter_context(self._visiting("pebble-challtestsrv", *names, "-tlsalpn01="))
-            running.enter_context(self._visiting("pebble", *acme))
-            self.trust.load_verify_locations(cadata=eventually(self._fetch_root))
+            running.enter_context(
+                self._visiting("pebble", *acme, pace=_SLOW if is_slow else _QUICK)
+            )
+            self.trust.load_verify_locations(cadata=eventually(self.fetch_root))
             yield
 
     @contextmanager
-    def _visiting(self, name, *words):
+    def _visiting(self, name, *words, pace=_QUICK):
         entering = ["nsenter", f"--net={self.visitor.path}", program(name)]
         with (self.home / "programs.log").open("ab") as log:
-            environment = {"PATH": os.environ["PATH"], **_QUICK}
+            environment = {"PATH": os.environ["PATH"], **pace}
             process = subprocess.Popen([*entering, *words], env=environment, stdout=log, stderr=log)
         try:
             yield
@@ -68,7 +71,7 @@ class WebServer(Server):
             process.kill()
             process.wait()
 
-    def _fetch_root(self):
+    def fetch_root(self):
         with suppress(OSError):
             self._open(PEBBLE, 8055).close()
             return self._ask(self.connect(PEBBLE, PEBBLE, 15000), "GET", "/roots/0")[1]
@@ -96,9 +99,9 @@ class WebServer(Server):
             answer = connection.getresponse()
             return answer.status, answer.getheader("Location") or answer.read().decode().strip()
 
-    def fetch(self, name, path="/", *, method="GET", headers=None):
+    def fetch(self, name, path="/", *, method="GET", headers=None, body=None):
         """Return status and content (or target) of an HTTPS request. Raises OSError."""
-        return self._ask(self.connect(name), method, path, None, headers)
+        return self._ask(self.connect(name), method, path, body, headers)
 
     def fetch_plainly(self, name, path="/"):
         return self._ask(self._open(self.visitor.router, 80, name), "GET", path)
@@ -119,7 +122,8 @@ class WebServer(Server):
         with suppress(AssertionError):
             eventually(lambda: text in self.describe(name).get("Error", "") or time.sleep(0.1))
             return
-        assert text in self.describe(name)["Error"]
+        error = self.describe(name)["Error"]
+        assert text in error, error
 
     def count_reloads(self):
         """Return how often Caddy was reloaded or started, after the engine's pending round."""

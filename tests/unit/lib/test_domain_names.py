@@ -13,6 +13,7 @@ from sampan.lib.labels import DOMAIN, SERVICE, TASK, check_labels, drop_inherite
         ("Bücher.example,straße.example", "xn--bcher-kva.example,xn--strae-oqa.example"),
         ("localhost,localhost", "localhost"),
         ("", ""),
+        ("A.example:81/Api/v1/, a.example/x, a.example/X", "a.example:81/Api/v1,a.example/x"),
     ],
 )
 def test_names_are_read_as_people_type_them(typed, tidy):
@@ -22,8 +23,9 @@ def test_names_are_read_as_people_type_them(typed, tidy):
 @pytest.mark.parametrize(
     "text",
     [
-        *("shop", "192.0.2.1", "*.a.example", "a.example/blog", "http://a.example", "-a.example"),
+        *("shop", "192.0.2.1", "*.a.example", "a.example/../b", "http://a.example", "-a.example"),
         *("a.example b.example", "a.example\nb.example", "{$HOME}.example", "ä {.example"),
+        *("a.example/*", "a.example/a b", "a.example//a", "a.example/{x}", "a.example/a:80"),
         *("a.example:0", "a.example:65536", "a.example:1,a.example:2", f"{'a' * 64}.example"),
     ],
 )

@@ -29,6 +29,7 @@ from sampan.cli.bake.values import (
     to_text,
 )
 from sampan.cli.bake.versions import is_version_in
+from sampan.cli.bcrypt import hash_password
 from sampan.cli.hints import Any, Callable, Sequence
 from sampan.lib.jsontext import decode, encode
 
@@ -108,16 +109,6 @@ def _slice(whole: Any, start: int, size: int) -> Any:
     return whole[start:] if size < 0 else whole[start : start + size]
 
 
-def _hash_password(password: str, cost: int = 10) -> str:
-    """Hash the password with bcrypt and a random salt."""
-    import ctypes
-
-    library = ctypes.CDLL("libcrypt.so.1")
-    library.crypt_gensalt.restype = library.crypt.restype = ctypes.c_char_p
-    salt = library.crypt_gensalt(b"$2a$", ctypes.c_ulong(cost), None, 0)
-    return str(library.crypt(password.encode(), salt).decode())
-
-
 def _decrypt(text: str, key: str) -> str:
     """Decrypt base64 text with an RSA private key in PEM form (PKCS #1 v1.5)."""
     from cryptography.hazmat.primitives.asymmetric.padding import PKCS1v15
@@ -140,7 +131,7 @@ FUNCTIONS: dict[str, tuple[str, Callable[..., Any]]] = {
     "base64decode": ("t", lambda text: base64.b64decode(text, validate=True).decode()),
     "base64encode": ("t", lambda text: base64.b64encode(text.encode()).decode()),
     "basename": ("t", lambda path: posixpath.basename(path.rstrip("/")) or path[:1] or "."),
-    "bcrypt": ("tn*", _hash_password),
+    "bcrypt": ("tn*", hash_password),
     "byteslen": ("t", lambda text: len(text.encode())),
     "bytesslice": ("tnn", lambda text, at, size: text.encode()[at : at + size].decode()),
     "ceil": ("n", math.ceil),

@@ -107,7 +107,10 @@ class DaemonConfig(Struct, metaclass=NoteCollector, frozen=True):
     )
     publish_mode: str = setting("open", "firewall: published ports obey ufw or firewalld")
     domains: Mapping[str, str] = setting(
-        dict, "Domains' email, acme, acme-root or folder", SettingKind.MAP, live=True
+        dict,
+        "Domains' email, acme, acme-root, folder or trusted-proxies",
+        SettingKind.MAP,
+        live=True,
     )
     ip: str = setting("0.0.0.0", "Default address of published ports")
     ip_forward: bool = setting(True, "Switch forwarding on")

@@ -148,12 +148,18 @@ def _read_mirrors(entry: Any) -> tuple[str, ...]:
     return tuple(map(_text, _array(entry["mirrors"])))
 
 
+_LISTS_IN_MAPS = frozenset({"trusted-proxies"})  # an array, or a text with commas
+
+
 def _read_texts(value: Any) -> dict[str, str]:
     """Return a JSON object whose values must all be strings, or raise NotTextual."""
+    texts = {}
     for name, item in _object(value).items():
-        if not isinstance(item, str):
+        is_list = name in _LISTS_IN_MAPS and isinstance(item, list)
+        texts[name] = ",".join(map(_text, item)) if is_list else item
+        if not isinstance(texts[name], str):
             raise NotTextual(name, item)
-    return dict(value)
+    return texts
 
 
 def _make_map_reader(read: Callable[[Any], Any]) -> Callable[[Any], Any]:

@@ -1,21 +1,36 @@
 """The wiring of domains, whose modules are loaded when a container has one."""
 
+from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 from sampan.daemon.configuration.config import DaemonConfig
 from sampan.daemon.core import Core
+from sampan.engine.domains.routes import list_routes
 from sampan.engine.domains.settings import parse_settings
-from sampan.engine.domains.targets import list_domains
+from sampan.engine.domains.targets import DomainTargets
 from sampan.engine.events import EngineEvent
 from sampan.engine.findings import ProblemFinding, ProblemWatch
-from sampan.lib.labels import DOMAIN, read_labels
+from sampan.errors import InvalidArgument
+from sampan.lib.domain_names import parse_domains
+from sampan.lib.labels import DOMAIN, DOMAIN_LOGIN, read_labels
 from sampan.server.routes import EngineRoute, answer
 
 if TYPE_CHECKING:
-    from sampan.engine.domains.service import Domains, DomainView
+    from sampan.engine.domains.service import Domains
+    from sampan.engine.domains.views import DomainView
 
 _CHANGES = frozenset({"create", "start", "destroy"})
 _OF_REPLICAS = ("die", "stop", "pause", "unpause", "health_status", *_CHANGES)
+
+
+def make_domain_targets(core: Core) -> DomainTargets:
+    return DomainTargets(**core.shared, read_misplaced=_read_misplaced)
+
+
+def _read_misplaced(files: Sequence[str], service: str) -> str:
+    from sampan.daemon.internet.misplaced import read_misplaced_guard  # loads YAML
+
+    return read_misplaced_guard(files, service, DOMAIN_LOGIN)
 
 
 class DomainWiring:
@@ -26,12 +41,12 @@ class DomainWiring:
         self.reconfigure(core.config)
         core.events.observers.append(self._observe)
         core.events.watches.append(ProblemWatch("domains' files", self._find_strays))
-        if any(map(list_domains, core.containers.list_all())) or self._has_served():
+        if any(map(list_routes, core.containers.list_all())) or self._has_served():
             self._load()
 
     def _has_served(self) -> bool:
-        """Return whether a killed daemon may have left a Caddy behind."""
-        return (self._folder / "served.json").exists()
+        """Return whether a killed daemon may have left a Caddy behind, or paths are guarded."""
+        return (self._folder / "served.json").exists() or (self._folder / "guarded.json").exists()
 
     def reconfigure(self, config: DaemonConfig) -> None:
         self._settings = parse_settings(
@@ -46,7 +61,20 @@ class DomainWiring:
         return self._settings.folder
 
     def make_routes(self) -> list[EngineRoute]:
-        return [answer("GET /sampan/domains", lambda _: self.describe())]
+        return [
+            answer("GET /sampan/domains", lambda _: self.describe()),
+            answer(
+                "DELETE /sampan/domains/guarded", lambda call: self.release(call.text("path")), 204
+            ),
+        ]
+
+    async def release(self, text: str) -> None:
+        """Open the path `NAME/PATH`, whose container with the login is gone."""
+        try:
+            ((name, path),) = parse_domains(text)
+        except ValueError as error:
+            raise InvalidArgument(f"invalid path {text}: use NAME/PATH") from error
+        await self._load().release(name + path.lower())
 
     async def describe(self) -> "list[DomainView]":
         return await self._domains.describe() if self._domains else []
@@ -73,6 +101,7 @@ class DomainWiring:
             self._domains = Domains(
                 **shared, proxy=proxy, dispatch=dispatch, settings=self._settings
             )
+            self._core.live.stop_observers.append(dispatch.withdraw)
             self._core.background.spawn(dispatch.keep(), what="ways of domains")
             self._core.background.spawn(self._domains.keep(), what="domains")
         return self._domains

@@ -15,12 +15,13 @@ all of the snippet comes first.
 """
 
 import re
+from collections.abc import Mapping
 
 from msgspec import Struct
 
+from sampan.engine.domains.routes import derive_key
 from sampan.engine.domains.settings import INTERNAL, DomainSettings
-from sampan.engine.domains.sites import DomainSite, SiteFiles, Sites
-from sampan.engine.domains.targets import derive_address
+from sampan.engine.domains.sites import DomainSite, SiteFiles, SiteRoute, Sites
 from sampan.engine.domains.ways import ALL, CLOSED, LONGEST_WAIT_S, WAITING_SOCKET, WAYS
 
 HOME = "/proc/self/cwd"  # Caddy's folder: its user can't pass through the data root
@@ -82,6 +83,22 @@ _PLACEHOLDERS = """map {http.request.uuid} {sampan_turn} {
 map {http.matchers.file.relative} {sampan_replica} {
 ~([^/]+)$ "${1}"
 }"""
+# Servers differ in what they take for the same path: backslashes, `;parameters`, dots at the end.
+_LOOSE_SLASH = r"(?:(?:;[^/]*)?[/\x5c])+"
+_LOOSE_END = r"(?:$|[/;?#\x5c\x00])"
+_AMBIGUOUS_PATH = r"^(?:[^/]|$)|[/\x5c][.][.]?\s*(?:$|[/;\x5c])"  # no browser sends `/./` or `/../`
+_TRANSPORTS = {
+    "http": "transport http {\nkeepalive off\n}",
+    "https": """header_up Host {hostport}
+transport http {
+keepalive off
+tls_insecure_skip_verify
+tls_server_name NAME
+}""",
+    "h2c": "transport http {\nkeepalive off\nversions h2c 2\n}",
+}
+# Of "forged, client, proxy" this leaves the address that the trusted proxy has added.
+_LAST_CLIENT = r'header_up X-Forwarded-For "^(?:.*,)?\s*([^,\s]+),[^,]*$" "$1"'
 _OUTSIDE = "not remote_ip 127.0.0.0/8 ::1"
 # A login without accounts is the only refusal that Caddy sorts before a snippet's `handle`.
 _LOCAL_GUARD = f"""@sampan_outside {_OUTSIDE}
@@ -105,6 +122,11 @@ class CaddyProgram(Struct, frozen=True):
         """Tell whether WebSockets can stay open through a reload."""
         return self.version >= (2, 7)
 
+    @property
+    def finds_client(self) -> bool:
+        """Tell whether Caddy can find a request's client behind several trusted proxies."""
+        return self.version >= (2, 8)
+
 
 def render_caddyfile(sites: Sites, settings: DomainSettings, program: CaddyProgram) -> str:
     """Return the Caddyfile. `settings.acme_root` must be a path in Caddy's folder."""
@@ -113,7 +135,13 @@ def render_caddyfile(sites: Sites, settings: DomainSettings, program: CaddyProgr
         "acme_ca": "" if settings.acme == INTERNAL else settings.acme,
         "acme_ca_root": settings.acme_root and f"{HOME}/{settings.acme_root}",
     }
-    lines = ["{", _OPTIONS, *(f"{key} {text}" for key, text in options.items() if text), "}"]
+    lines = ["{", _OPTIONS, *(f"{key} {text}" for key, text in options.items() if text)]
+    lines.append("servers {")
+    if not program.keeps_streams:  # there HTTP/3 fails for each name that a reload has added
+        lines.append("protocols h1 h2")
+    if settings.trusted_proxies and program.finds_client:
+        lines += [f"trusted_proxies static {settings.trusted_proxies}", "trusted_proxies_strict"]
+    lines += ["}", "}"]
     for name, site in sites.items():
         lines += [f"{name} {{", *_render_site(name, site, settings, program), "}"]
     return "\n".join(lines) + "\n"
@@ -144,28 +172,94 @@ def _render_site(
         pages.append(_LOCAL_PAGE)
     if not _has_directive(files.snippet, "handle_errors"):
         lines += ["handle_errors {", *pages, "}"]
-    return [*lines, _PLACEHOLDERS, *_render_way(derive_address(name), program)]
+    if site.redirect:
+        return [*lines, f"redir https://{site.redirect}{{uri}} 308"]
+    return [*lines, *_render_routes(name, site, settings, program)]
+
+
+def _render_routes(
+    name: str, site: DomainSite, settings: DomainSettings, program: CaddyProgram
+) -> list[str]:
+    lines = []
+    keys = {
+        route: derive_key(site.project, name + route.path, is_guarded=route.login is not None)
+        for route in site.routes
+    }
+    way = "{sampan_way}"
+    if [route.path for route in site.routes] == [""]:
+        way = keys[site.routes[0]]
+    else:
+        lines += _render_paths(keys, site.files.snippet if site.files else "")
+    for number, route in enumerate(site.routes):
+        if route.login is not None:
+            matcher = "*" if way == keys[route] else f"@sampan_login{number}"
+            if matcher != "*":
+                lines.append(f"{matcher} vars {way} {keys[route]}")
+            accounts = route.login.replace(":", " ").split(",")
+            lines += [f"basicauth {matcher} {{", *accounts, "}"]
+    passing = []
+    for protocol in sorted({route.protocol for route in site.routes}):
+        chosen = [key for route, key in keys.items() if route.protocol == protocol]
+        lines += [f"@sampan_{protocol} {{", "file {", f"root {HOME}/{WAYS}/{way}"]
+        lines += [f"try_files /{{sampan_turn}}/* /{ALL}/*", "}"]
+        lines += [f"vars {way} {' '.join(chosen)}", "}"] if len(chosen) < len(keys) else ["}"]
+        passing += _render_passing(name, protocol, settings, program)
+    nowhere = f"reverse_proxy unix/{HOME}/nowhere"
+    return [*lines, _PLACEHOLDERS, *passing, *_render_waiting(way), *passing, nowhere]
 
 
 def _has_directive(snippet: str, directive: str) -> bool:
     return bool(re.search(rf"(?m)^\s*{directive}(\s|$)", snippet))
 
 
-def _render_way(key: str, program: CaddyProgram) -> list[str]:
-    root = f"root {HOME}/{WAYS}/{key}"
-    matchers = [
-        *("@sampan_ready file {", root, f"try_files /{{sampan_turn}}/* /{ALL}/*", "}"),
-        *("@sampan_expected not file {", root, f"try_files /{CLOSED}", "}"),
-    ]
-    passing = ["reverse_proxy @sampan_ready {sampan_replica} {"]
-    passing += ["transport http {", "keepalive off", "}"]
+def _render_paths(keys: Mapping[SiteRoute, str], snippet: str) -> list[str]:
+    """Choose the way by the path as it came, so that no rewrite parts a route from its login."""
+    lines = ["map {http.request.orig_uri.path} {sampan_way} {"]
+    if any(route.login is not None for route in keys):
+        lines.append(f"~{_AMBIGUOUS_PATH} ambiguous")
+    whole = "unknown"
+    for route in sorted(keys, key=lambda route: len(route.path), reverse=True):
+        if route.path:
+            lines.append(f"~{_render_pattern(route)} {keys[route]}")
+        else:
+            whole = keys[route]
+    lines += [f"default {whole}", "}"]
+    lines += ["@sampan_ambiguous vars {sampan_way} ambiguous", "respond @sampan_ambiguous 400"]
+    if not _has_directive(snippet, "(reverse_proxy|php_fastcgi)"):
+        lines += ["@sampan_unknown vars {sampan_way} unknown", "respond @sampan_unknown 404"]
+    return lines
+
+
+def _render_pattern(route: SiteRoute) -> str:
+    """Match whole segments; for a guarded route, also what some servers take for the same path."""
+    segments = route.path.replace(".", "[.]").split("/")[1:]
+    if route.login is None:
+        return f"(?i)^/+{'/+'.join(segments)}(?:/|$)"
+    loose = "".join(f"{_LOOSE_SLASH}{segment}[.\\s]*" for segment in segments)
+    return f"(?i)^{loose}{_LOOSE_END}"
+
+
+def _render_passing(
+    name: str, protocol: str, settings: DomainSettings, program: CaddyProgram
+) -> list[str]:
+    lines = [f"reverse_proxy @sampan_{protocol} {{sampan_replica}} {{"]
+    lines += [_TRANSPORTS[protocol].replace("NAME", name)]
     if program.keeps_streams:
-        passing.append("stream_close_delay 12h")
-    passing.append("}")
-    waiting = [
+        lines.append("stream_close_delay 12h")
+    if protocol == "h2c" and program.version >= (2, 8):  # with 2.6 this makes requests hang
+        lines.append("header_up Connection close")
+    if settings.trusted_proxies and program.finds_client:
+        lines.append("header_up X-Forwarded-For {client_ip}")
+    elif settings.trusted_proxies:
+        lines += [f"trusted_proxies {settings.trusted_proxies}", _LAST_CLIENT]
+    return [*lines, "}"]
+
+
+def _render_waiting(way: str) -> list[str]:
+    return [
+        *("@sampan_expected not file {", f"root {HOME}/{WAYS}/{way}", f"try_files /{CLOSED}", "}"),
         f"reverse_proxy @sampan_expected unix/{HOME}/{WAITING_SOCKET} {{",
-        *("method GET", f"rewrite /{key}?", "header_up -Authorization", "header_up -Cookie"),
+        *("method GET", f"rewrite /{way}?", "header_up -Authorization", "header_up -Cookie"),
         *(f"lb_try_duration {LONGEST_WAIT_S:g}s", "lb_try_interval 250ms"),  # without a daemon
         *("handle_response {", "vars sampan_waited true", "}", "}"),
     ]
-    return [*matchers, *passing, *waiting, *passing, f"reverse_proxy unix/{HOME}/nowhere"]

@@ -14,12 +14,15 @@ from cryptography import x509
 from msgspec import Struct
 
 from sampan.engine.domains.caddyfile import CERTIFICATE_LOG, STORAGE
+from sampan.engine.domains.orders import OrderState
 from sampan.engine.domains.settings import DomainSettings
 from sampan.engine.domains.sites import DomainSite
 from sampan.linux.beneath import open_regular_beneath
 
 _MOST_BYTES = 1 << 20
 _INTERNAL_ISSUER = "local"  # its folder in the storage
+_CANCELLED = "context canceled"  # by a reload, after which Caddy orders anew
+_REFUSED = "urn:ietf:params:acme:error:"
 _OWN_WARNING = timedelta(days=14)
 _OVERDUE_SHARE = 6  # Caddy renews in the last third of a lifetime; this is the last sixth
 # The types of ACME's problems (RFC 8555, 6.7), and then Caddy's own words; the first match counts.
@@ -45,6 +48,7 @@ class CertificateState(Struct, frozen=True):
 
 
 class _LogEntry(Struct):
+    ts: float = 0.0
     level: str = ""
     logger: str = ""
     msg: str = ""
@@ -56,7 +60,9 @@ class CertificateReader:
     """One look at Caddy's folder."""
 
     def __init__(self, folder: Path, settings: DomainSettings) -> None:
-        self._folder, self._settings = folder, settings
+        self._folder = folder
+        self._settings = settings
+        self._failed: dict[str, float] = {}  # when each name's order last failed
         self._errors: dict[str, str] = {}
         self._challenges: dict[str, str] = {}
         for line in self._read(CERTIFICATE_LOG).splitlines():
@@ -67,16 +73,27 @@ class CertificateReader:
         name = entry.identifier
         if entry.msg == "validating authorization":  # another kind of challenge may still pass
             self._challenges[name] = entry.error
+        elif _CANCELLED in entry.error:
+            return
         elif entry.level == "error" and entry.logger in {"tls.obtain", "tls.renew"}:
             has_no_cause = "no solvers available" in entry.error  # all challenges have failed
             self._errors[name] = (has_no_cause and self._challenges.get(name)) or entry.error
+            self._failed[name] = entry.ts
         elif entry.msg.endswith("successfully"):
             self._errors.pop(name, None)
+
+    def find_order(self, name: str, loaded: float) -> OrderState | None:
+        """Return the state of a name's order, or None if it has a certificate."""
+        if any(map(self._load, self._list_stored(name))):
+            return None
+        return OrderState(loaded, self._failed.get(name, 0), _REFUSED in self._errors.get(name, ""))
 
     def describe(self, name: str, site: DomainSite) -> CertificateState:
         own = site.files.certificate if site.files else ""
         found = [one for one in map(self._load, [own] if own else self._list_stored(name)) if one]
         error = "" if own else explain_failure(self._errors.get(name, ""))
+        if not found and name.endswith(".ts.net"):
+            return CertificateState(error="Caddy leaves this name to Tailscale: supply its files")
         if not found:
             return CertificateState(error=error)
         leaf = max(found, key=lambda one: one.not_valid_after_utc)
@@ -91,12 +108,14 @@ class CertificateReader:
         return CertificateState(_name_issuer(leaf), expires, error)
 
     def _list_stored(self, name: str) -> list[str]:
-        """Return the paths at which the name's authorities may have stored its certificate."""
+        """Return the paths at which the present authority may have stored a certificate."""
+        is_internal = self._settings.is_internal(name)
+        wanted = _INTERNAL_ISSUER if is_internal else self._settings.acme.removeprefix("https://")
         with suppress(OSError):
             return [
                 f"{STORAGE}/certificates/{issuer.name}/{name}/{name}.crt"
                 for issuer in (self._folder / STORAGE / "certificates").iterdir()
-                if (issuer.name == _INTERNAL_ISSUER) == self._settings.is_internal(name)
+                if _squeeze(issuer.name) == _squeeze(wanted)
             ]
         return []
 
@@ -111,6 +130,11 @@ class CertificateReader:
             file.seek(max(os.fstat(file.fileno()).st_size - _MOST_BYTES, 0))
             return file.read(_MOST_BYTES)
         return b""
+
+
+def _squeeze(text: str) -> str:
+    """Return only letters and digits: Caddy names a folder after the authority's address."""
+    return "".join(filter(str.isalnum, text.lower()))
 
 
 def explain_failure(error: str) -> str:

@@ -20,7 +20,8 @@ from sampan.engine.containers.record import Container
 from sampan.engine.containers.verb import ContainerVerb
 from sampan.engine.domains.caddy import NOBODY, make_folder
 from sampan.engine.domains.replicas import SiteReplica, choose_way, is_listening, is_young
-from sampan.engine.domains.targets import derive_address, find_upstream, group_by_name, list_domains
+from sampan.engine.domains.routes import DomainRoute, derive_key, list_routes
+from sampan.engine.domains.targets import find_upstream
 from sampan.engine.domains.ways import LONGEST_WAIT_S, WAITING_SOCKET, Way, write_ways
 from sampan.lib.go import gotime
 from sampan.lib.ids import ContainerId
@@ -73,7 +74,7 @@ class Dispatch(ContainerVerb, kw_only=True):
     async def withdraw(self, identifier: ContainerId) -> None:
         """Lead no more requests to a container that is about to get its stop signal."""
         container = self.registry.find(identifier)
-        if container is None or not container.state.pid or not list_domains(container):
+        if container is None or not container.state.pid or not list_routes(container):
             return
         pid = container.state.pid
         was_serving = any(pid in way.replicas.values() for way in self._ways.values())
@@ -102,10 +103,7 @@ class Dispatch(ContainerVerb, kw_only=True):
         self._stopping = {
             pid: since for pid, since in self._stopping.items() if pid in running and since > oldest
         }
-        by_name = group_by_name(containers)
-        if not (by_name or self._ways):
-            return
-        sites = await self.workers.run(self._look, by_name, set(self._stopping))
+        sites = await self.workers.run(self._look, containers, set(self._stopping))
         now_ns = gotime.now_ns()
         ways = {key: choose_way(replicas, now_ns) for key, replicas in sites.items()}
         if ways != self._ways:
@@ -120,31 +118,43 @@ class Dispatch(ContainerVerb, kw_only=True):
             self._server = await asyncio.start_unix_server(self._hold, sock=bound)
 
     def _look(
-        self, by_name: Mapping[str, Sequence[Container]], stopping: set[int]
+        self, containers: Sequence[Container], stopping: set[int]
     ) -> dict[str, list[SiteReplica]]:
         """Return each way's replicas. A run that has listened isn't asked again. Blocks."""
         listeners: set[_Listener] = set()
         sites: dict[str, list[SiteReplica]] = {}
-        for name, containers in by_name.items():
-            for container in containers:
-                state = container.state
-                address = find_upstream(container, name)
-                port = list_domains(container)[name]
-                listener = (state.pid, state.started_ns, port)
-                is_stopping = state.pid in stopping
-                may_listen = address and not is_stopping
-                if may_listen and (listener in self._listeners or is_listening(container, port)):
+        in_use = set(self._ways)  # Caddy may still have a login that was dropped
+        for container in containers:
+            for route in list_routes(container):
+                listener = (container.state.pid, container.state.started_ns, route.port)
+                replica = self._inspect(container, route, stopping, listener)
+                if replica.is_listening:
                     listeners.add(listener)
-                replica = SiteReplica(
-                    container,
-                    address if Path(f"/proc/{state.pid}").exists() else "",
-                    is_listening=listener in listeners,
-                    is_starting=container.id in self.live.starts,
-                    is_stopping=is_stopping,
-                )
-                sites.setdefault(derive_address(name), []).append(replica)
+                guarded = derive_key(container.project, route.place, is_guarded=True)
+                sites.setdefault(guarded, []).append(replica)
+                if route.login is None:
+                    key = derive_key(container.project, route.place, is_guarded=False)
+                    sites.setdefault(key, []).append(replica)
+                    in_use.add(key)
+                else:
+                    in_use.add(guarded)
         self._listeners = listeners
-        return sites
+        return {key: replicas for key, replicas in sites.items() if key in in_use}
+
+    def _inspect(
+        self, container: Container, route: DomainRoute, stopping: set[int], listener: _Listener
+    ) -> SiteReplica:
+        pid = container.state.pid
+        address = find_upstream(container, route) if Path(f"/proc/{pid}").exists() else ""
+        may_listen = bool(address) and pid not in stopping
+        return SiteReplica(
+            container,
+            address,
+            is_listening=may_listen
+            and (listener in self._listeners or is_listening(container, route.port)),
+            is_starting=container.id in self.live.starts,
+            is_stopping=pid in stopping,
+        )
 
     def _write(self, ways: Mapping[str, Way]) -> None:
         if ways:

@@ -12,7 +12,8 @@ All methods block, and belong to one thread at a time.
 """
 
 import re
-from collections.abc import Mapping, Sequence
+import time
+from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
 
@@ -23,10 +24,19 @@ from msgspec.structs import replace
 from sampan.engine.containers.record import Container
 from sampan.engine.domains.caddy import CANDIDATE, Caddy, CaddyRefused
 from sampan.engine.domains.caddyfile import HOME, CaddyProgram, find_snippet_line, render_caddyfile
+from sampan.engine.domains.certificates import CertificateReader
+from sampan.engine.domains.guarded_paths import (
+    GuardedPath,
+    plan_guarded,
+    read_guarded,
+    write_guarded,
+)
+from sampan.engine.domains.orders import OrderState, can_wait, list_resting
 from sampan.engine.domains.own_files import OwnFiles, UnusableSnippet
+from sampan.engine.domains.routes import group_by_name, list_routes
 from sampan.engine.domains.settings import DomainSettings
-from sampan.engine.domains.sites import DomainSite, SiteFiles, plan_sites
-from sampan.errors import InvalidArgument
+from sampan.engine.domains.sites import DomainSite, Holders, SiteFiles, Sites, plan_sites
+from sampan.errors import Conflict, InvalidArgument, NotFound
 from sampan.lib.atomicfile import write_atomic
 from sampan.lib.domain_names import is_decodable
 
@@ -34,13 +44,15 @@ _PLACE = re.compile(rf"(?:,? at )?{HOME}/{CANDIDATE}:(\d+)(?: - Error during par
 _UNSERVED = "can't be served"
 _PREAMBLE = "adapting config using caddyfile: "
 
-Holders = Mapping[str, Sequence[Container]]  # by name
-
 
 class _Served(Struct, frozen=True):
+    """`loaded` is when Caddy last got each name, in seconds since 1970; it lacks the `resting`."""
+
     sites: dict[str, DomainSite] = {}
     caddyfile: str = ""
     program: str = ""
+    loaded: dict[str, float] = {}
+    resting: frozenset[str] = frozenset()
 
 
 class SiteFault(Struct, frozen=True):
@@ -72,12 +84,24 @@ class DomainProxy:
         self.sites = self._served.sites
         self.faults: dict[str, SiteFault] = {}
         self.strays: list[str] = []
+        self._guarded_file = folder / "guarded.json"
+        self.guarded: list[GuardedPath] = []
+        self.program: CaddyProgram | None = None
+        self.is_waiting = False  # a change waits for the orders of certificates
         self.pid = 0
         self._refusals: dict[tuple[str, str], str] = {}  # by program and a site's configuration
 
-    def apply(self, holders: Holders, settings: DomainSettings, *, force: bool) -> None:
+    def apply(
+        self, containers: Sequence[Container], settings: DomainSettings, *, force: bool
+    ) -> None:
         """Start, reload or stop Caddy as needed; `force` reloads. Raises SampanError, OSError."""
-        self.sites = plan_sites(self.sites, holders)
+        known = read_guarded(self._guarded_file)
+        self.guarded = plan_guarded(known, containers)
+        if self.guarded != known:
+            write_guarded(self._guarded_file, self.guarded)
+        holders = group_by_name(containers)
+        self.sites = plan_sites(self.sites, holders, self.guarded)
+        self.is_waiting = False
         self.faults = {}
         if not self.sites:
             self.stop()
@@ -90,7 +114,8 @@ class DomainProxy:
             self.caddy.prepare()
         own = OwnFiles(Path(settings.folder), self.caddy.folder)
         root = settings.acme_root and own.copy(Path(settings.acme_root))
-        this = _Round(holders, replace(settings, acme_root=root), self.caddy.inspect_program(), own)
+        self.program = self.caddy.inspect_program()
+        this = _Round(holders, replace(settings, acme_root=root), self.program, own)
         if force:
             self._refusals.clear()
         try:
@@ -103,6 +128,18 @@ class DomainProxy:
         mentions = [settings.acme_root, *(files.snippet for files in in_use)]
         self.strays = own.list_strays(holders, "\n".join(mentions))
 
+    def release(self, place: str, containers: Sequence[Container]) -> None:
+        """Forget the login of a path whose container is gone. Raises NotFound, Conflict."""
+        for container in containers:
+            for route in list_routes(container):
+                if route.place == place and route.login is not None:
+                    raise Conflict(f"container {container.name} still has the login of {place}")
+        known = read_guarded(self._guarded_file)
+        left = [guard for guard in known if guard.name + guard.path != place]
+        if left == known:
+            raise NotFound(f"no such guarded path: {place}")
+        write_guarded(self._guarded_file, left)
+
     def stop(self) -> None:
         self.caddy.stop()
         self.pid = 0
@@ -113,18 +150,41 @@ class DomainProxy:
             if site := self._settle(name, this):
                 accepted[name] = site
         self.sites = {**self.sites, **accepted}
-        text = render_caddyfile(accepted, this.settings, this.program)
         if self.pid and self._served.program not in {"", this.program.key}:  # it was upgraded
             self.stop()
-        if not self.pid:
-            self.caddy.start(text)
-            self.pid = self.caddy.find_pid()
-        elif force or text != self._served.caddyfile:
-            self.caddy.reload(text)
-        served = _Served(accepted, text, this.program.key)
+        now = time.time()
+        orders = {} if force else self._list_orders(accepted, this.settings)
+        resting = list_resting(orders, self._served.resting, now)
+        served = replace(self._served, sites=accepted, program=this.program.key)
+        if force or not self.pid or _render(accepted, resting, this) != served.caddyfile:
+            if self.pid and can_wait(self._served.sites, accepted, orders, now):
+                self.is_waiting = True
+                return
+            resting = list_resting(orders, accepted, now)
+            text = _render(accepted, resting, this)
+            self._load(text)
+            loaded = {name: served.loaded[name] if name in resting else now for name in accepted}
+            served = replace(served, caddyfile=text, loaded=loaded, resting=frozenset(resting))
         if served != self._served:
             write_atomic(self._file, msgspec.json.encode(served))
             self._served = served
+
+    def _load(self, text: str) -> None:
+        if self.pid:
+            self.caddy.reload(text)
+        else:
+            self.caddy.start(text)
+            self.pid = self.caddy.find_pid()
+
+    def _list_orders(self, sites: Sites, settings: DomainSettings) -> dict[str, OrderState]:
+        """Return the state of each name that Caddy was given, and that lacks its certificate."""
+        reader = CertificateReader(self.caddy.folder, settings)
+        orders = {}
+        for name, loaded in self._served.loaded.items():
+            files = sites[name].files if name in sites else None
+            if not (files and files.certificate) and (order := reader.find_order(name, loaded)):
+                orders[name] = order
+        return orders
 
     def _find_culprits(self, this: _Round, refusal: CaddyRefused) -> None:
         """Note the sites for which Caddy has refused a change. Raises CaddyRefused for none."""
@@ -185,6 +245,11 @@ class DomainProxy:
                 self._refusals[key] = error.message
         refusal = self._refusals.get(key, "")
         return refusal and _explain_refusal(refusal, text, name, site.files or SiteFiles())
+
+
+def _render(sites: Sites, resting: set[str], this: _Round) -> str:
+    awake = {name: site for name, site in sites.items() if name not in resting}
+    return render_caddyfile(awake, this.settings, this.program)
 
 
 def _list_container_names(containers: Sequence[Container]) -> set[str]:

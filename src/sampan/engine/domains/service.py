@@ -9,19 +9,20 @@ import logging
 import os
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
-from operator import attrgetter
 
-from msgspec import Struct, field
+from msgspec import field
+from msgspec.structs import replace
 
 from sampan.engine.containers.record import Container
 from sampan.engine.containers.verb import ContainerVerb
 from sampan.engine.domains.certificates import CertificateReader, CertificateState
 from sampan.engine.domains.dispatch import Dispatch
 from sampan.engine.domains.proxy import DomainProxy, SiteFault
-from sampan.engine.domains.replicas import is_listening
+from sampan.engine.domains.routes import group_by_name, list_routes
 from sampan.engine.domains.settings import DomainSettings
-from sampan.engine.domains.sites import SiteFiles
-from sampan.engine.domains.targets import WEB_PORTS, group_by_name, list_domains
+from sampan.engine.domains.sites import plan_site
+from sampan.engine.domains.targets import WEB_PORTS
+from sampan.engine.domains.views import DomainView, TlsProbe, describe_site
 from sampan.engine.findings import ProblemFinding
 from sampan.errors import SampanError, SystemFailed
 from sampan.lib.log import fields
@@ -29,32 +30,17 @@ from sampan.linux import libc
 
 log = logging.getLogger(__name__)
 
-ROUND_S, RETRY_S = 30.0, 5.0
+ROUND_S = 30.0
+RETRY_S = 5.0
+_ORDERS_S = 0.5  # between looks at the orders for which a change waits
 _PAUSE_S = 0.2  # between rounds: for the rest of a change, and for a Caddy that ends at once
-_NAME = attrgetter("name")
 _PROXY = "proxy Caddy"
 _COMMAND = "sampan domains"
+_OLD_CADDY = (
+    "Caddy {} cuts all WebSockets, and may send their servers an invalid frame, whenever a name,"
+    " path, login or file changes; it also offers no HTTP/3. Install 2.8 or later"
+)
 _STRAY = "belongs to no domain"
-
-
-class DomainTarget(Struct, frozen=True):
-    Container: str
-    Port: int
-
-
-class DomainView(Struct, frozen=True):
-    """One name, as `GET /sampan/domains` lists it. `Targets` are the containers that run.
-
-    `Issuer` and `Expires` (RFC 3339) are "" without a certificate, and `Error` if all is well.
-    `Files` are the administrator's files that apply. A file of no domain has a row without `Name`.
-    """
-
-    Name: str
-    Targets: list[DomainTarget]
-    Issuer: str
-    Expires: str
-    Error: str
-    Files: list[str]
 
 
 class Domains(ContainerVerb, kw_only=True):
@@ -63,6 +49,7 @@ class Domains(ContainerVerb, kw_only=True):
     settings: DomainSettings
     _woken: asyncio.Event = field(default_factory=asyncio.Event)
     _has_applied: asyncio.Event = field(default_factory=asyncio.Event)
+    _probe: TlsProbe = field(default_factory=TlsProbe)
     _round: asyncio.Lock = field(default_factory=asyncio.Lock)
     _failure: str = ""  # why Caddy doesn't serve the wanted sites
     _is_forced: bool = False
@@ -84,22 +71,39 @@ class Domains(ContainerVerb, kw_only=True):
                 async with self._round:
                     await self._apply()
                     await self._look()
+                pause_s = RETRY_S if self._failure else ROUND_S
                 with self._watching_caddy(), suppress(TimeoutError):
-                    async with asyncio.timeout(RETRY_S if self._failure else ROUND_S):
+                    async with asyncio.timeout(_ORDERS_S if self.proxy.is_waiting else pause_s):
                         await self._woken.wait()
                 await asyncio.sleep(_PAUSE_S)
         finally:
-            if not any(one.state.pid and list_domains(one) for one in self.registry.list_all()):
+            running = [container for container in self.registry.list_all() if container.state.pid]
+            if not any(map(list_routes, running)):
                 await self.workers.run(self.proxy.stop)
 
     async def describe(self) -> list[DomainView]:
         """Return all names, once Caddy has heard of the last changes of containers and files."""
         async with self._round:
             await self._apply()
-            views = await self._look()
+            certificates = await self._look()
+            containers = self.registry.list()
+            rows = await self.workers.run(self._list_rows, containers, certificates)
+        if self.proxy.is_waiting:
+            self.wake()
+        rows = await asyncio.gather(*(self._probe.complete(row, containers) for row in rows))
         for path in self.proxy.strays:
-            views.append(DomainView("", [], "", "", f"this file {_STRAY}", [path]))
-        return views
+            rows.append(DomainView("", Error=f"this file {_STRAY}", Files=[path]))
+        program = self.proxy.program
+        if program and not program.keeps_streams:
+            notice = _OLD_CADDY.format(".".join(map(str, program.version)))
+            return [replace(row, Notice=notice) for row in rows]
+        return rows
+
+    async def release(self, place: str) -> None:
+        """Open a path whose container with the login is gone. Raises NotFound, Conflict."""
+        async with self._round:
+            await self.workers.run(self.proxy.release, place, self.registry.list_all())
+            await self._apply()
 
     async def find_strays(self) -> list[ProblemFinding]:
         """Return a problem for each file that has no effect: it may be meant as a guard."""
@@ -116,7 +120,7 @@ class Domains(ContainerVerb, kw_only=True):
         before = set(self.proxy.sites)
         failure = ""
         await self.dispatch.refresh()
-        containers = group_by_name(self.registry.list_all())
+        containers = self.registry.list_all()
         try:
             await self.workers.run(self.proxy.apply, containers, self.settings, force=force)
         except OSError as error:
@@ -141,35 +145,31 @@ class Domains(ContainerVerb, kw_only=True):
                     return f"port {port.host_port} is taken by container {container.name}"
         return ""
 
-    async def _look(self) -> list[DomainView]:
-        """Describe all names, and open or close the problems of their certificates and files."""
-        shown = self.registry.list()
-        found = await self.workers.run(self._inspect, group_by_name(shown))
-        for view, state in found:
-            if view.Name in self.proxy.sites:
-                what = "failed to renew" if state.expires else "can't be obtained"
-                self._report(f"certificate {view.Name}", state.error, what, "is valid")
-                fault = self.proxy.faults.get(view.Name, SiteFault(""))
-                self._report(f"domain {view.Name}", fault.detail, fault.what, "is valid")
-        return [view for view, _ in found]
-
-    def _inspect(
-        self, containers: Mapping[str, Sequence[Container]]
-    ) -> list[tuple[DomainView, CertificateState]]:
-        reader = CertificateReader(self.proxy.caddy.folder, self.settings)
-        found = []
-        for name, holders in sorted(containers.items()):
-            site = self.proxy.sites.get(name)
-            state = reader.describe(name, site) if site else CertificateState()
-            running = sorted((holder for holder in holders if holder.state.pid), key=_NAME)
-            targets = [DomainTarget(holder.name, list_domains(holder)[name]) for holder in running]
+    async def _look(self) -> dict[str, CertificateState]:
+        """Return the sites' certificates, and open or close their problems and those of files."""
+        certificates = await self.workers.run(self._read_certificates)
+        for name, state in certificates.items():
+            what = "failed to renew" if state.expires else "can't be obtained"
+            self._report(f"certificate {name}", state.error, what, "is valid")
             fault = self.proxy.faults.get(name, SiteFault(""))
-            error = self._failure or fault.detail or state.error or _explain_silence(running, name)
-            expires = f"{state.expires:%Y-%m-%dT%H:%M:%SZ}" if state.expires else ""
-            files = (site and site.files) or SiteFiles()
-            paths = list(filter(None, (files.snippet_path, files.certificate_path)))
-            found.append((DomainView(name, targets, state.issuer, expires, error, paths), state))
-        return found
+            self._report(f"domain {name}", fault.detail, fault.what, "is valid")
+        return certificates
+
+    def _read_certificates(self) -> dict[str, CertificateState]:
+        reader = CertificateReader(self.proxy.caddy.folder, self.settings)
+        return {name: reader.describe(name, site) for name, site in self.proxy.sites.items()}
+
+    def _list_rows(
+        self, containers: Sequence[Container], certificates: Mapping[str, CertificateState]
+    ) -> list[DomainView]:
+        rows = []
+        for name, holders in sorted(group_by_name(containers).items()):
+            site = self.proxy.sites.get(name) or plan_site(name, holders, None, self.proxy.guarded)
+            error = self._failure or self.proxy.faults.get(name, SiteFault("")).detail
+            rows += describe_site(
+                name, site, holders, certificates.get(name, CertificateState()), error
+            )
+        return rows
 
     def _report(self, subject: str, error: str, what: str, well: str) -> None:
         if self._reported.get(subject) == bool(error):
@@ -197,12 +197,3 @@ class Domains(ContainerVerb, kw_only=True):
         finally:
             loop.remove_reader(process)
             os.close(process)
-
-
-def _explain_silence(running: Sequence[Container], name: str) -> str:
-    """Return why no container answers for the name, or "". Blocks."""
-    for container in running:
-        port = list_domains(container)[name]
-        if not is_listening(container, port):
-            return f"{container.name} doesn't listen on port {port}, or only on its own loopback"
-    return "" if running else "no container with this name runs"

@@ -2,6 +2,7 @@
 
 import re
 from collections.abc import Mapping
+from ipaddress import ip_network
 
 from msgspec import Struct
 
@@ -10,12 +11,14 @@ from sampan.errors import InvalidArgument
 INTERNAL = "internal"
 # Named, since Caddy would else try a second authority, whose failure hides the first one's.
 LETS_ENCRYPT = "https://acme-v02.api.letsencrypt.org/directory"
+_PRIVATE = "private_ranges"
 # Values become words of a Caddyfile: no spaces, quotes or braces.
 _FORMS = {
     "email": (r"[\w.+=-]+@[\w.-]+", "a mail address"),
     "acme": (rf"{INTERNAL}|https://[\w.:/%~@+=\[\]-]+", f"an https:// address, or {INTERNAL}"),
     "acme-root": (r"/.*", "the absolute path of a certificate"),
     "folder": (r"/.*", "an absolute path"),
+    "trusted-proxies": (r"[\w.:/,\s]+", f"addresses and networks with commas, or {_PRIVATE}"),
 }
 
 
@@ -26,6 +29,7 @@ class DomainSettings(Struct, frozen=True):
     acme: str = LETS_ENCRYPT
     acme_root: str = ""
     folder: str = ""
+    trusted_proxies: str = ""  # networks with spaces
 
     def is_internal(self, name: str) -> bool:
         """Return whether Caddy's own authority signs for the name."""
@@ -41,4 +45,16 @@ def parse_settings(setting: Mapping[str, str], folder: str = "") -> DomainSettin
         if text and not re.fullmatch(_FORMS[key][0], text):
             raise InvalidArgument(f"invalid domains setting {key}={text}: use {_FORMS[key][1]}")
     given = {key.replace("-", "_"): text for key, text in setting.items() if text}
+    proxies = given.get("trusted_proxies", "").replace(",", " ").split()
+    given["trusted_proxies"] = " ".join(map(_tidy_network, proxies))
     return DomainSettings(**{"folder": folder, **given})
+
+
+def _tidy_network(text: str) -> str:
+    try:
+        return text if text == _PRIVATE else str(ip_network(text, strict=False))
+    except ValueError as error:
+        form = _FORMS["trusted-proxies"][1]
+        raise InvalidArgument(
+            f"invalid domains setting trusted-proxies={text}: use {form}"
+        ) from error

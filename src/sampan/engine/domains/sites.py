@@ -1,4 +1,4 @@
-"""Decide which sites Caddy serves. Pure.
+"""Decide which sites Caddy serves, and with which routes. Pure.
 
 Caddy before 2.7 cuts all WebSockets at a reload. So a site says nothing of its replicas
 (`ways.py` does), and a name stays while any container has it, running or not.
@@ -7,8 +7,12 @@ Caddy before 2.7 cuts all WebSockets at a reload. So a site says nothing of its 
 from collections.abc import Mapping, Sequence
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from sampan.engine.containers.record import Container
+from sampan.engine.domains.guarded_paths import GuardedPath
+from sampan.engine.domains.routes import list_redirects, list_routes
+from sampan.lib.domain_names import PROTOCOLS
 
 
 class SiteFiles(Struct, frozen=True):
@@ -23,21 +27,86 @@ class SiteFiles(Struct, frozen=True):
     certificate_path: str = ""
 
 
+class SiteRoute(Struct, frozen=True):
+    """A path of a site, in lower case; `login` is as in `DomainRoute`."""
+
+    path: str = ""
+    protocol: str = PROTOCOLS[0]
+    login: str | None = None
+
+
 class DomainSite(Struct, frozen=True):
-    """`files` is None while the site is closed, since its file can't be used."""
+    """A name with its routes, the shortest first, or else the name to which it redirects.
+
+    `files` is None while the site is closed, since its file can't be used.
+    """
 
     files: SiteFiles | None = SiteFiles()
+    project: str = ""
+    routes: tuple[SiteRoute, ...] = ()
+    redirect: str = ""
 
 
 Sites = Mapping[str, DomainSite]  # by name
+Holders = Mapping[str, Sequence[Container]]  # by name, the oldest first
 
 
 def plan_sites(
-    known: Sites, containers: Mapping[str, Sequence[Container]]
+    known: Sites, holders: Holders, guarded: Sequence[GuardedPath]
 ) -> dict[str, DomainSite]:
-    """Return the sites to serve, without their files. A new name needs a running container."""
-    return {
-        name: DomainSite()
-        for name, holders in sorted(containers.items())
-        if name in known or any(holder.state.pid for holder in holders)
-    }
+    """Return the sites to serve, without their files.
+
+    A new name needs a running container. Those that a Compose project is about to start come with
+    its first one, so that they cause no further reloads.
+    """
+    starting: set[str] = set()
+    for containers in holders.values():
+        starting.update(container.project for container in containers if container.state.pid)
+    starting.discard("")
+    sites = {}
+    for name, containers in sorted(holders.items()):
+        if name in known or any(_is_live(container, starting) for container in containers):
+            sites[name] = plan_site(name, containers, known.get(name), guarded)
+    return sites
+
+
+def _is_live(container: Container, starting: set[str]) -> bool:
+    is_next = container.project in starting and not container.state.started_ns
+    return bool(container.state.pid) or is_next
+
+
+def plan_site(
+    name: str,
+    containers: Sequence[Container],
+    known: DomainSite | None,
+    guarded: Sequence[GuardedPath],
+) -> DomainSite:
+    """Return a name's site, for the project that runs with it, or else that had it last."""
+    ranked = sorted(containers, key=_rank)
+    project = ranked[-1].project
+    if known and not ranked[-1].state.running and known.project in map(_get_project, containers):
+        project = known.project
+    members = [container for container in ranked if container.project == project]
+    if redirect := list_redirects(members[-1]).get(name):
+        return DomainSite(project=project, redirect=redirect)
+    routes: dict[str, SiteRoute] = {}
+    for guard in guarded:
+        if (guard.name, guard.project) == (name, project):
+            routes[guard.path] = SiteRoute(guard.path, login=guard.login)
+    for container in members:
+        for route in list_routes(container):
+            if route.name == name:
+                planned = SiteRoute(route.path.lower(), route.protocol, route.login)
+                if planned.login is None and planned.path in routes:  # any replica's login holds
+                    planned = replace(planned, login=routes[planned.path].login)
+                routes[planned.path] = planned
+    return DomainSite(project=project, routes=tuple(routes[path] for path in sorted(routes)))
+
+
+def _rank(container: Container) -> tuple[bool, bool]:
+    """Order containers so that the labels of the last one count."""
+    return container.state.running, container.succession is None
+
+
+def _get_project(container: Container) -> str:
+    return container.project

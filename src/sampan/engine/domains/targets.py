@@ -2,7 +2,7 @@
 
     client -> Caddy on the host -> 127.x.y.z:920, :921, ... -> each replica's own port
 
-The address derives from the name, and a replica takes its first free port, its *slot*. A slot
+The address derives from name and path, and a replica takes its first free port, its *slot*. A slot
 passes to the successor in a rolling update like any published port, and its rule needs no daemon.
 So neither an update nor a restart touches Caddy, whose reload would cut all WebSockets.
 
@@ -10,44 +10,42 @@ Caddy learns from `ways.py` which slots to use.
 """
 
 import zlib
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 
 from msgspec import field
 
 from sampan.engine.containers.create.mounts import MountPlan
-from sampan.engine.containers.create.ports import list_exposed
 from sampan.engine.containers.create.validate import parse_container_mode
 from sampan.engine.containers.features import ContainerFeature, RunSetting
+from sampan.engine.containers.kinds import SERVICE_LABEL
 from sampan.engine.containers.record import Container
+from sampan.engine.domains.routes import DomainRoute, list_names, list_redirects, list_routes
 from sampan.errors import Conflict, InvalidArgument
-from sampan.lib.domain_names import parse_domains
-from sampan.lib.labels import DOMAIN
+from sampan.lib.labels import COMPOSE, DOMAIN, DOMAIN_LOGIN, DOMAIN_REDIRECT, read_labels
 from sampan.lib.needs import CADDY
 from sampan.linux.privileges import read_privileges
 from sampan.linux.sysctl import read_sysctl
-from sampan.network.model import HOST, OVERLAY, PortRequest, PublishedPort, SandboxEndpoint
+from sampan.network.model import HOST, OVERLAY, PortRequest, PublishedPort
 
 WEB_PORTS = (80, 443)
 SLOTS = range(920, 984)  # unassigned, but for a few on 127.0.0.1
+_FILES_LABEL = f"{COMPOSE}project.config_files"
+_FILES_S = 5.0
 _FIRST_OPEN_PORT = "net/ipv4/ip_unprivileged_port_start"
 
 
 def list_domains(container: Container) -> dict[str, int]:
-    """Return the container's port for each name that it serves; copies of it serve none."""
-    labels = container.own_labels
-    if DOMAIN not in labels or not container.kind.has_domain:
-        return {}
-    ports = [port for port, way in list_exposed(container.config, container.host) if way == "tcp"]
-    usual = ports[0] if len(ports) == 1 else 80
-    with suppress(ValueError):  # an older version has taken any text
-        return {name: port or usual for name, port in parse_domains(labels[DOMAIN]).items()}
-    return {}
+    """Return the container's port for each name that it serves, by the name's first route."""
+    ports: dict[str, int] = {}
+    for route in list_routes(container):
+        ports.setdefault(route.name, route.port)
+    return ports
 
 
-def derive_address(name: str) -> str:
-    """Return the name's address, in 127.128.0.0/9."""
-    high, middle, low = zlib.crc32(name.encode()).to_bytes(4)[1:]
+def derive_address(place: str) -> str:
+    """Return the address of a name with its path, in 127.128.0.0/9."""
+    high, middle, low = zlib.crc32(place.encode()).to_bytes(4)[1:]
     return f"127.{high | 128}.{middle}.{low % 254 + 1}"
 
 
@@ -55,35 +53,61 @@ def list_shown_ports(container: Container) -> tuple[PublishedPort, ...]:
     """Return the published ports without the slots."""
     if not any(port.host_port in SLOTS for port in container.ports):
         return container.ports
-    hidden = set(map(derive_address, list_domains(container)))
+    hidden = {derive_address(route.place) for route in list_routes(container)}
     return tuple(port for port in container.ports if port.host_ip not in hidden)
 
 
-def find_upstream(container: Container, name: str) -> str:
-    """Return the `HOST:PORT` at which a running container serves the name, or ""."""
+def find_upstream(container: Container, route: DomainRoute) -> str:
+    """Return the `HOST:PORT` at which a running container serves the route, or ""."""
     if container.host.NetworkMode == HOST:
-        return f"localhost:{list_domains(container)[name]}" if container.state.pid else ""
-    address = derive_address(name)
+        return f"localhost:{route.port}" if container.state.pid else ""
+    address = derive_address(route.place)
     slots = (port.host_port for port in container.ports if port.host_ip == address)
     return next((f"{address}:{slot}" for slot in slots), "")
 
 
-def check_reachable(container: Container, outward: SandboxEndpoint | None) -> None:
-    """Raise InvalidArgument if Caddy can't reach a container by its `outward` endpoint."""
-    ports, mode = list_domains(container).values(), container.host.NetworkMode
-    if not ports:
-        return
+def _check_labels(container: Container) -> None:
+    """Raise InvalidArgument for labels of domains that can't work together."""
+    labels = container.own_labels
+    if not labels.get(DOMAIN):
+        for label in (DOMAIN_LOGIN, DOMAIN_REDIRECT):
+            if labels.get(label):
+                raise InvalidArgument(f"label {label} has no effect without the label {DOMAIN}")
+    if both := list_redirects(container).keys() & list_domains(container):
+        raise InvalidArgument(f"{min(both)} is in both {DOMAIN} and {DOMAIN_REDIRECT}: keep one")
+
+
+def _check_mode(container: Container) -> None:
+    """Raise InvalidArgument if Caddy can't run, or can't reach a container in its network mode."""
+    mode = container.host.NetworkMode
+    if read_privileges().is_rootless and int(read_sysctl(_FIRST_OPEN_PORT)) > WEB_PORTS[0]:
+        why = "is rootless: as root, run sysctl net.ipv4.ip_unprivileged_port_start=80"
+        raise DomainUnreachable(container, why)
     if parse_container_mode(mode) is not None:
-        why = "uses another's network: give the label to that container"
-    elif mode == HOST:
+        raise DomainUnreachable(
+            container, "uses another's network: give the label to that container"
+        )
+    if mode == HOST and any(route.port in WEB_PORTS for route in list_routes(container)):
         why = "uses the host's network, where Caddy needs the ports 80 and 443: name another port"
-        why = why if set(ports) & set(WEB_PORTS) else ""
-    elif outward is None or not (outward.host_interface or outward.driver == OVERLAY):
-        why = "is on no bridge network that leads outside"
-    else:
-        why = ""
-    if why:
-        raise InvalidArgument(f"label {DOMAIN} can't work: container {container.name} {why}")
+        raise DomainUnreachable(container, why)
+
+
+def _list_warnings(container: Container) -> list[str]:
+    warnings = []
+    if not CADDY.find():
+        warnings.append(f"label {DOMAIN} needs Caddy; {CADDY.hint()}")
+    policy = container.host.RestartPolicy
+    if container.kind.is_saved and (not policy or policy.Name in {"", "no"}):
+        warnings.append(
+            f"{container.name} has no restart policy, so its site stays down after a reboot:"
+            " add `restart: unless-stopped`"
+        )
+    return warnings
+
+
+class DomainUnreachable(InvalidArgument):
+    def __init__(self, container: Container, why: str) -> None:
+        super().__init__(f"label {DOMAIN} can't work: container {container.name} {why}")
 
 
 class DomainTargets(ContainerFeature, kw_only=True):
@@ -92,6 +116,8 @@ class DomainTargets(ContainerFeature, kw_only=True):
     Containers outside of Compose count as one project, so that they can be replicas too.
     """
 
+    # Given Compose files and a service, returns the key under which a login is misplaced, or "".
+    read_misplaced: Callable[[Sequence[str], str], str] | None = None
     # By id; the records of these may not say "running" yet.
     _claimed: dict[str, Container] = field(default_factory=dict)
 
@@ -103,38 +129,61 @@ class DomainTargets(ContainerFeature, kw_only=True):
         *,
         is_restored: bool,
     ) -> tuple[Container, list[str]]:
-        if list_domains(container) and not CADDY.find():
-            return container, [*warnings, f"label {DOMAIN} needs Caddy; {CADDY.hint()}"]
+        if not is_restored:
+            _check_labels(container)
+            await self._check_login_is_passed(container)
+        if list_routes(container):
+            return container, [*warnings, *_list_warnings(container)]
         return container, warnings
+
+    async def _check_login_is_passed(self, container: Container) -> None:
+        """Raise InvalidArgument for a login that is written where it reaches no container."""
+        labels = container.own_labels
+        if DOMAIN_LOGIN in labels or not list_routes(container):
+            return
+        place = "the image" if DOMAIN_LOGIN in read_labels(container.labels) else ""
+        if not place and self.read_misplaced and (files := labels.get(_FILES_LABEL)):
+            arguments = (files.split(","), labels.get(SERVICE_LABEL, ""))
+            with suppress(TimeoutError):  # Docker's Compose has read them a moment ago
+                place = await self.workers.run_within(
+                    _FILES_S, self.read_misplaced, *arguments, key=files
+                )
+        if place:
+            hint = "give it to the container, beside the domain"
+            raise InvalidArgument(f"label {DOMAIN_LOGIN} guards nothing in {place}", hint=hint)
 
     def list_port_requests(self, container: Container) -> list[PortRequest]:
         return [
-            PortRequest("tcp", port, derive_address(name), SLOTS[0], SLOTS[-1], is_slot=True)
-            for name, port in list_domains(container).items()
+            PortRequest(
+                "tcp", route.port, derive_address(route.place), SLOTS[0], SLOTS[-1], is_slot=True
+            )
+            for route in list_routes(container)
         ]
 
     def list_shown_ports(self, container: Container) -> tuple[PublishedPort, ...]:
         return list_shown_ports(container)
 
     async def acquire(self, container: Container, run: RunSetting) -> RunSetting:
-        check_reachable(container, run.outward)
+        outward = run.outward
+        leads_outside = outward and (outward.host_interface or outward.driver == OVERLAY)
+        if not leads_outside and container.host.NetworkMode != HOST and list_routes(container):
+            raise DomainUnreachable(container, "is on no bridge network that leads outside")
         return run
 
     def claim(self, container: Container) -> None:
         """Raise Conflict if another project has one of the starting container's names."""
-        if not (names := list_domains(container)):
+        if not (names := list_names(container)):
             return
-        if read_privileges().is_rootless and int(read_sysctl(_FIRST_OPEN_PORT)) > WEB_PORTS[0]:
-            why = "is rootless: as root, run sysctl net.ipv4.ip_unprivileged_port_start=80"
-            raise InvalidArgument(f"label {DOMAIN} can't work: container {container.name} {why}")
-        addresses = {derive_address(name): name for name in names}
+        _check_mode(container)
+        places = {derive_address(route.place): route.place for route in list_routes(container)}
         for other in [*self._claimed.values(), *self.registry.list_all()]:
-            for name in list_domains(other):
-                if (twin := addresses.get(derive_address(name), name)) != name:  # one in 8 million
-                    raise Conflict(f"one engine can't serve both {twin} and {name}")
-                is_active = other.state.running or other.id in self._claimed
-                if name in names and is_active and other.project != container.project:
-                    raise DomainTaken(name, other)
+            for route in list_routes(other):
+                twin = places.get(derive_address(route.place), route.place)
+                if twin != route.place:  # one in 8 million
+                    raise Conflict(f"one engine can't serve both {twin} and {route.place}")
+            if other.state.running or other.id in self._claimed:
+                for name in sorted(names & list_names(other)):
+                    _check_shared(name, container, other)
         self._claimed[container.id] = container
 
     def release(self, container: Container) -> None:
@@ -147,10 +196,10 @@ class DomainTaken(Conflict):
         super().__init__(f"domain {name} belongs to {owner}", hint="stop that, or use another name")
 
 
-def group_by_name(containers: Sequence[Container]) -> dict[str, list[Container]]:
-    """Return the containers of each name, running or not."""
-    found: dict[str, list[Container]] = {}
-    for container in containers:
-        for name in list_domains(container):
-            found.setdefault(name, []).append(container)
-    return found
+def _check_shared(name: str, container: Container, other: Container) -> None:
+    """Raise Conflict if two running containers can't both have this name."""
+    if other.project != container.project:
+        raise DomainTaken(name, other)
+    is_alike = list_redirects(other).get(name) == list_redirects(container).get(name)
+    if not is_alike and other.service != container.service:
+        raise Conflict(f"domain {name} can't both redirect and lead elsewhere: see {other.name}")

@@ -1,15 +1,26 @@
 """`domains`: the names that containers are served under, with their certificates."""
 
-from sampan.cli.command import Command
+import sys
+
+from sampan.cli.bcrypt import hash_password
+from sampan.cli.command import Command, Exit
 from sampan.cli.context import Context
 from sampan.cli.hints import Any
 from sampan.cli.output import Listing
 from sampan.lib import features
+from sampan.lib.domain_names import USER_NAME, tidy_login
+from sampan.lib.labels import DOMAIN_LOGIN
 from sampan.lib.text.flags import Flag, Flags
+from sampan.lib.text.textfile import NotText, decode_text
+
+_LONGEST_PASSWORD = 72  # bcrypt ignores the rest
 
 
 def _format_targets(item: dict[str, Any]) -> str:
-    return ", ".join(f"{one['Container']}:{one['Port']}" for one in item["Targets"])
+    if item.get("Redirect"):
+        return f"redirects to {item['Redirect']}"
+    targets = ", ".join(f"{target['Container']}:{target['Port']}" for target in item["Targets"])
+    return f"{targets} (login)".strip() if item.get("Login") else targets
 
 
 def _format_certificate(item: dict[str, Any]) -> str:
@@ -23,7 +34,7 @@ def _format_files(item: dict[str, Any]) -> str:
 
 
 _COLUMNS: dict[str, Any] = {
-    "Name": ("NAME", lambda item: item["Name"]),
+    "Name": ("NAME", lambda item: item["Name"] + item.get("Path", "")),
     "Target": ("TARGET", _format_targets),
     "Certificate": ("CERTIFICATE", _format_certificate),
     "Files": ("FILES", _format_files),
@@ -34,7 +45,40 @@ _COLUMNS: dict[str, Any] = {
 def run_domains(context: Context, flags: Flags, _arguments: list[str]) -> None:
     context.client.require(features.DOMAINS, "domains")
     listing = Listing("*formatter.domainContext", _COLUMNS, tuple(_COLUMNS))
-    context.out(listing.text(context.client.get("/sampan/domains"), flags.text("format")))
+    rows = context.client.get("/sampan/domains")
+    context.out(listing.text(rows, flags.text("format")))
+    if rows and rows[0].get("Notice"):
+        context.err(f"Note: {rows[0]['Notice']}.\n")
+
+
+def run_password(context: Context, _flags: Flags, users: list[str]) -> None:
+    if not USER_NAME.fullmatch(users[0]):
+        raise Exit(1, "a user's name has only letters, digits and the characters _ . @ + -")
+    password = _read_password()
+    if not 0 < len(password.encode()) <= _LONGEST_PASSWORD or not password.isprintable():
+        raise Exit(1, f"a password is one line of 1 to {_LONGEST_PASSWORD} bytes")
+    login = tidy_login(f"{users[0]}:{hash_password(password)}")
+    context.say(f"{DOMAIN_LOGIN}={login}")
+
+
+def _read_password() -> str:
+    if not sys.stdin.isatty():
+        try:
+            return decode_text(sys.stdin.buffer.read()).removesuffix("\n").removesuffix("\r")
+        except NotText as error:
+            raise Exit(1, f"can't read the password: {error}") from error
+    from getpass import getpass
+
+    password = getpass("Password: ")
+    if getpass("Again: ") != password:
+        raise Exit(1, "the two passwords differ")
+    return password
+
+
+def run_release(context: Context, _flags: Flags, paths: list[str]) -> None:
+    context.client.require(features.DOMAIN_ROUTES, "domains release")
+    context.client.delete("/sampan/domains/guarded", [("path", paths[0])])
+    context.say(paths[0])
 
 
 DOMAINS = Command(
@@ -42,3 +86,9 @@ DOMAINS = Command(
     "[OPTIONS]",
     flags=(Flag("--format string", "Format output: table, json, or a Go template"),),
 )
+PASSWORD = Command(
+    run_password,
+    "USER",
+    description="Read a password from the terminal or standard input, and print its label",
+)
+RELEASE = Command(run_release, "NAME/PATH")

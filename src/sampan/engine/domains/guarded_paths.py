@@ -1,0 +1,68 @@
+"""Remember the paths that have a login, so that no shorter match serves them without it.
+
+    <data-root>/domains/guarded.json
+
+A path stays guarded while its container is stopped or removed. It opens when its service exists
+again without that login, or when the owner releases it.
+"""
+
+from collections.abc import Sequence
+from pathlib import Path
+
+import msgspec
+from msgspec import Struct
+
+from sampan.engine.containers.record import Container
+from sampan.engine.domains.routes import list_routes
+from sampan.errors import DataLoss
+from sampan.lib.atomicfile import write_atomic
+
+
+class GuardedPath(Struct, frozen=True, order=True):
+    """`path` is in lower case, and `service` is the key of the service that has set the login."""
+
+    name: str
+    path: str
+    project: str
+    service: str
+    login: str
+
+
+def plan_guarded(
+    known: Sequence[GuardedPath], containers: Sequence[Container]
+) -> list[GuardedPath]:
+    """Return the guarded paths of all containers, and the known ones of absent services. Pure."""
+    present = {container.service for container in containers}
+    guarded = {
+        (guard.project, guard.name, guard.path): guard
+        for guard in known
+        if guard.service not in present
+    }
+    for container in containers:
+        for route in list_routes(container):
+            if route.path and route.login is not None:
+                path = route.path.lower()
+                guard = GuardedPath(
+                    route.name, path, container.project, container.service, route.login
+                )
+                guarded[guard.project, guard.name, guard.path] = guard
+    return sorted(guarded.values())
+
+
+def read_guarded(file: Path) -> list[GuardedPath]:
+    """Return the stored paths. Raises DataLoss for a damaged file, and OSError. Blocks."""
+    try:
+        return msgspec.json.decode(file.read_bytes(), type=list[GuardedPath])
+    except FileNotFoundError:
+        return []
+    except msgspec.DecodeError as error:
+        hint = "remove it once all containers with a login exist"
+        raise DataLoss(f"{file} is damaged", hint=hint) from error
+
+
+def write_guarded(file: Path, guarded: Sequence[GuardedPath]) -> None:
+    if not guarded:
+        file.unlink(missing_ok=True)
+        return
+    file.parent.mkdir(mode=0o700, exist_ok=True)
+    write_atomic(file, msgspec.json.encode(guarded))

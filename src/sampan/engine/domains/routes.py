@@ -1,0 +1,87 @@
+"""Read from a container's labels what it serves: names, their paths, and redirects. Pure."""
+
+import hashlib
+from collections.abc import Sequence
+from contextlib import suppress
+
+from msgspec import Struct
+
+from sampan.engine.containers.create.ports import list_exposed
+from sampan.engine.containers.record import Container
+from sampan.lib.domain_names import PROTOCOLS, parse_domains, tidy_login, tidy_names
+from sampan.lib.labels import DOMAIN, DOMAIN_LOGIN, DOMAIN_PROTOCOL, DOMAIN_REDIRECT
+
+
+class DomainRoute(Struct, frozen=True):
+    """A name, or a path of it, that leads to a container's port. `path` is "" for the whole name.
+
+    `login` has the accounts: None for an open route, and "" for one that nobody may enter.
+    """
+
+    name: str
+    path: str
+    port: int
+    protocol: str = PROTOCOLS[0]
+    login: str | None = None
+
+    @property
+    def place(self) -> str:
+        """The name with the path, in lower case: letter case doesn't tell routes apart."""
+        return self.name + self.path.lower()
+
+
+def list_routes(container: Container) -> list[DomainRoute]:
+    """Return the container's routes in the order of its label; copies of it have none."""
+    labels = container.own_labels
+    if DOMAIN not in labels or not container.kind.has_domain:
+        return []
+    ports = [port for port, way in list_exposed(container.config, container.host) if way == "tcp"]
+    usual = ports[0] if len(ports) == 1 else 80
+    protocol = labels.get(DOMAIN_PROTOCOL, "")
+    if protocol not in PROTOCOLS:
+        protocol = PROTOCOLS[0]
+    login = _read_login(labels[DOMAIN_LOGIN]) if DOMAIN_LOGIN in labels else None
+    with suppress(ValueError):  # an older version has taken any text
+        return [
+            DomainRoute(name, path, port or usual, protocol, login)
+            for (name, path), port in parse_domains(labels[DOMAIN]).items()
+        ]
+    return []
+
+
+def _read_login(text: str) -> str:
+    with suppress(ValueError):  # an older version has taken any text
+        return tidy_login(text)
+    return ""
+
+
+def list_redirects(container: Container) -> dict[str, str]:
+    """Return the names that redirect, each with the container's first name."""
+    text = container.own_labels.get(DOMAIN_REDIRECT)
+    if text and (routes := list_routes(container)):
+        with suppress(ValueError):  # an older version has taken any text
+            return dict.fromkeys(filter(None, tidy_names(text).split(",")), routes[0].name)
+    return {}
+
+
+def list_names(container: Container) -> set[str]:
+    """Return the names that the container serves or redirects."""
+    return {*(route.name for route in list_routes(container)), *list_redirects(container)}
+
+
+def group_by_name(containers: Sequence[Container]) -> dict[str, list[Container]]:
+    """Return the containers of each name, running or not."""
+    holders: dict[str, list[Container]] = {}
+    for container in containers:
+        for name in list_names(container):
+            holders.setdefault(name, []).append(container)
+    return holders
+
+
+def derive_key(project: str, place: str, *, is_guarded: bool) -> str:
+    """Return the name of a route's way (`ways.py`).
+
+    It changes with the project and with a login. So Caddy can't reach a container before it has
+    loaded that container's guards.
+    """
+    return hashlib.sha256(f"{project} {place} {is_guarded}".encode()).hexdigest()[:20]

@@ -1,0 +1,141 @@
+"""Describe the sites for `sampan domains`: one row for each route and for each redirect."""
+
+import asyncio
+import ssl
+from collections.abc import Sequence
+from contextlib import suppress
+from operator import attrgetter
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from sampan.engine.containers.record import Container
+from sampan.engine.domains.certificates import CertificateState
+from sampan.engine.domains.replicas import is_listening
+from sampan.engine.domains.routes import DomainRoute, list_routes
+from sampan.engine.domains.sites import DomainSite, SiteFiles, SiteRoute
+from sampan.engine.domains.targets import find_upstream
+from sampan.lib.domain_names import PROTOCOLS
+from sampan.lib.labels import DOMAIN_PROTOCOL
+
+_HANDSHAKE_S = 1.0
+
+_Member = tuple[Container, DomainRoute]
+
+
+class DomainTarget(Struct, frozen=True):
+    Container: str
+    Port: int
+
+
+class DomainView(Struct, frozen=True):
+    """One row of `GET /sampan/domains`. `Targets` are the containers that run.
+
+    `Issuer` and `Expires` (RFC 3339) are "" without a certificate, and `Error` if all is well.
+    `Files` are the administrator's files that apply; a file of no domain has a row without `Name`.
+    `Notice` is the same in all rows: what the installed Caddy can't do.
+    """
+
+    Name: str
+    Targets: list[DomainTarget] = []
+    Issuer: str = ""
+    Expires: str = ""
+    Error: str = ""
+    Files: list[str] = []
+    Path: str = ""
+    Redirect: str = ""
+    Login: bool = False
+    Notice: str = ""
+
+
+def describe_site(
+    name: str,
+    site: DomainSite,
+    containers: Sequence[Container],
+    certificate: CertificateState,
+    error: str,
+) -> list[DomainView]:
+    """Return a site's rows; `error` comes before those of its certificate and routes. Blocks."""
+    files = site.files or SiteFiles()
+    row = DomainView(
+        name,
+        Issuer=certificate.issuer,
+        Expires=f"{certificate.expires:%Y-%m-%dT%H:%M:%SZ}" if certificate.expires else "",
+        Error=error or certificate.error,
+        Files=list(filter(None, (files.snippet_path, files.certificate_path))),
+        Redirect=site.redirect,
+    )
+    own = [container for container in containers if container.project == site.project]
+    rows = [_describe_route(row, route, own) for route in site.routes]
+    return rows or [row]
+
+
+def _describe_route(
+    row: DomainView, route: SiteRoute, containers: Sequence[Container]
+) -> DomainView:
+    place = row.Name + route.path
+    members = _list_members(place, containers)
+    running = [member for member in members if member[0].state.pid]
+    if route.path and route.login is not None and all(own.login is None for _, own in members):
+        error = f"its container with the login is gone; to open it: sampan domains release {place}"
+    else:
+        error = _explain_silence(running)
+    return replace(
+        row,
+        Path=route.path,
+        Login=route.login is not None,
+        Targets=[DomainTarget(container.name, own.port) for container, own in running],
+        Error=row.Error or error,
+    )
+
+
+def _list_members(place: str, containers: Sequence[Container]) -> list[_Member]:
+    members: list[_Member] = []
+    for container in sorted(containers, key=attrgetter("name")):
+        members += [(container, route) for route in list_routes(container) if route.place == place]
+    return members
+
+
+def _explain_silence(running: Sequence[_Member]) -> str:
+    for container, route in running:
+        if not is_listening(container, route.port):
+            return (
+                f"{container.name} doesn't listen on port {route.port}, or only on its own loopback"
+            )
+    return "" if running else "no container with this name runs"
+
+
+class TlsProbe:
+    """Finds containers that speak HTTPS without the label. It asks each run of them once."""
+
+    def __init__(self) -> None:
+        self._answers: dict[tuple[str, int, int], bool] = {}  # by id, start and port
+        self._context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        self._context.check_hostname = False
+        self._context.verify_mode = ssl.CERT_NONE
+
+    async def complete(self, row: DomainView, containers: Sequence[Container]) -> DomainView:
+        """Return the row, with an error if its first target wants HTTPS and gets plain HTTP."""
+        if row.Error or not row.Targets:
+            return row
+        target = row.Targets[0].Container
+        for container, route in _list_members(row.Name + row.Path, containers):
+            is_plain = container.name == target and route.protocol != PROTOCOLS[1]
+            if is_plain and await self._speaks_tls(container, route):
+                advice = f"give it the label {DOMAIN_PROTOCOL}={PROTOCOLS[1]}"
+                return replace(row, Error=f"{target} speaks HTTPS on port {route.port}: {advice}")
+        return row
+
+    async def _speaks_tls(self, container: Container, route: DomainRoute) -> bool:
+        key = (container.id, container.state.started_ns, route.port)
+        host, _, port = find_upstream(container, route).rpartition(":")
+        if host and key not in self._answers:
+            self._answers[key] = False
+            with suppress(OSError):  # also a time-out, and an answer that isn't TLS
+                async with asyncio.timeout(_HANDSHAKE_S):
+                    _, writer = await asyncio.open_connection(
+                        host, port, ssl=self._context, server_hostname=route.name
+                    )
+                writer.transport.abort()
+                self._answers[key] = True
+        return self._answers.get(key, False)

@@ -1,0 +1,102 @@
+"""Projects of `counting_site.py`, and visitors whose requests must each arrive exactly once."""
+
+import itertools
+import json
+import random
+import threading
+import time
+import zlib
+from collections import Counter
+from contextlib import contextmanager
+from pathlib import Path
+
+# The host's programs run in the containers.
+HOST_MOUNTS = [f"{path}:{path}:ro" for path in ("/usr", "/lib", "/lib64") if Path(path).exists()]
+_SITE = Path(__file__).with_name("counting_site.py")
+_SIZES = {"GET": 0, "POST": 200, "PUT": 300_000}
+
+
+def describe_service(server, domain, *, labels=None, update=None, environment=None, **more):
+    """Return a Compose service of the counting site."""
+    (server.home / "ledger").mkdir(exist_ok=True)
+    policy = {"monitor": "200ms", "drain": "5s", "share-volumes": True, "snapshot": False}
+    return {
+        "image": "busybox",
+        "command": ["/usr/bin/python3", "-S", "/site.py"],
+        "volumes": [*HOST_MOUNTS, f"{_SITE}:/site.py:ro", f"{server.home}/ledger:/ledger"],
+        "environment": environment or {},
+        "labels": {"org.sampan.domain": domain, **(labels or {})},
+        "restart": "always",
+        "x-sampan": {"update": {**policy, **(update or {})}},
+        **more,
+    }
+
+
+def write_project(server, services):
+    """Write the project `shop`, and return the words by which Compose finds it."""
+    (server.home / "shop.yaml").write_text(json.dumps({"services": services}))
+    return "compose", "-p", "shop", "-f", server.home / "shop.yaml"
+
+
+def deploy(server, **services):
+    return server.sampan(*write_project(server, services), "up", "-d", "--remove-orphans")
+
+
+def count_received(server):
+    return Counter((server.home / "ledger/requests").read_text().splitlines())
+
+
+class Visitors:
+    """Send GETs, POSTs and uploads, also in chunks. `failures` has those without status 200."""
+
+    def __init__(self, server, name, pause_s):
+        self._server = server
+        self._name = name
+        self._pause_s = pause_s
+        self._numbers = itertools.count()
+        self._done = threading.Event()
+        self._prefix = f"/counted/{random.getrandbits(32)}/"
+        self.sent = []
+        self.failures = []
+
+    @contextmanager
+    def visiting(self, count):
+        threads = [threading.Thread(target=self._visit) for _ in range(count)]
+        for thread in threads:
+            thread.start()
+        try:
+            yield self
+        finally:
+            self._done.set()
+            for thread in threads:
+                thread.join()
+
+    def _visit(self):
+        while not self._done.wait(self._pause_s):
+            number = next(self._numbers)
+            method = list(_SIZES)[number % len(_SIZES)]
+            body = random.randbytes(_SIZES[method])
+            path = f"{self._prefix}{number}"
+            self.sent.append(f"{method} {path} {zlib.crc32(body)}")
+            content = iter([body]) if body and number % 2 else body or None
+            try:
+                answer = self._server.fetch(self._name, path, method=method, body=content)[0]
+            except Exception as error:  # noqa: BLE001 - each is a finding
+                answer = repr(error)
+            if answer != 200:
+                self.failures.append(f"{time.strftime('%T')} {method} {path}: {answer}")
+
+    def list_faults(self):
+        """Return the requests that failed, or that didn't arrive exactly once and whole."""
+        received = count_received(self._server)
+        wrong = [f"{line}: {received[line]} times" for line in self.sent if received[line] != 1]
+        return self.failures + wrong
+
+
+@contextmanager
+def visiting_exactly_once(server, name):
+    with Visitors(server, name, 0.02).visiting(3) as visitors:
+        yield
+    assert visitors.sent
+    faults = visitors.list_faults()
+    assert not faults, faults[:20]
