@@ -1,91 +1,86 @@
-"""The microblog under a domain, with real Caddy and Pebble. As root, with PYTHONPATH=tests:
+"""Each request through a domain arrives exactly once. As root, with PYTHONPATH=tests:
 
-python -m bench.reliability.domains UPDATES RESTARTS [CADDY]
+python -m bench.reliability.domains [CADDY]     CADDY: a program in place of the installed one
 
-Four visitors on a second machine load and post to the sign-in page all the time. The images are
-built on another engine, since the server has no way out.
+Four visitors on a second machine send GETs, POSTs and uploads to an application that notes what it
+receives, through updates, scaling and restarts of the daemon. Before that, ten sites start seconds
+apart, with an authority that takes seconds.
 """
 
-import shutil
 import signal
 import sys
-import tempfile
 import time
-from pathlib import Path
 
-from acceptance.public import Public
-from bench.reliability.outcome import Outcome, check_log, run_clients
-from integration.harness import ROOT, running_engine
+from bench.reliability.outcome import Outcome, check_log, eventually
 from integration.internet.authority import WebServer
+from integration.internet.counted import Visitors, deploy, describe_service
+from integration.internet.test_domains import APP, run_site
 
-NAME = "blog.test"
-LONG = {"timeout": 1800}
-OVERRIDE = """
-services:
-  web:
-    labels: {{org.sampan.domain: {name}}}
-    environment: {{RELEASE: "{release}"}}
-"""
+NAME = "shop.test"
+REQUESTS = 20_000
+TURNS = 5  # each with four rolling updates, a paused update, scaling and a restart of the daemon
 
 
-def build_images(scratch, project):
-    """Return an archive with the microblog's three images."""
-    public = Public(scratch)
-    public.start()
-    try:
-        with running_engine(*public.options(), busybox=False) as engine:
-            compose = ("compose", "-f", project / "compose.yaml")
-            engine.sampan(*compose, "build", **LONG)
-            engine.sampan(*compose, "pull", "mysql", "elasticsearch", **LONG)
-            images = engine.sampan(*compose, "config", "--images").stdout.split()
-            engine.sampan("save", "-o", scratch / "images.tar", *images, **LONG)
-    finally:
-        public.stop()
-    return scratch / "images.tar"
+def start_sites(server, outcome):
+    names = [f"site{number}.test" for number in range(10)]
+    (server.home / "app").write_text(APP)
+    for name in names:
+        run_site(server, name, name)
+        time.sleep(2)
+    for name in names:
+        server.await_page(name, name)
+        alerts = server.sampan("why", name, check=False).stdout
+        outcome.check("can't be obtained" not in alerts, f"a false alarm: {alerts}")
+    problems = server.call("GET", "/sampan/status")["Problems"]
+    outcome.check(not problems, f"problems: {problems}")
+    outcome.figures["orders for ten sites"] = (
+        (server.home / "programs.log").read_text().count("Added order")
+    )
+    outcome.figures["loads of Caddy for ten sites"] = server.count_reloads()
+    server.remove_containers()
 
 
-def measure(server, project, updates, restarts):
+def release(server, version, scale=1, order="rolling"):
+    environment = {"VERSION": version, "START_S": "0.5"}
+    update = {"order": order, "drain": "10s"}
+    deploy(
+        server,
+        web=describe_service(server, NAME, environment=environment, update=update, scale=scale),
+    )
+
+
+def change_under_load(server, outcome):
+    release(server, "first")
+    server.await_page(NAME, "first")
+    loads = server.count_reloads()
+    with Visitors(server, NAME, 0.02).visiting(4) as visitors:
+        for turn in range(TURNS):
+            for number, scale in enumerate((1, 1, 2, 2)):
+                release(server, f"{turn}.{number}", scale)
+            release(server, f"{turn}.3", 3)
+            release(server, f"{turn}.3", 1)
+            release(server, f"{turn}.paused", order="stop-first")
+            page = server.fetch(NAME)[1]
+            outcome.check(page.startswith(f"{turn}.paused"), f"turn {turn} ends with {page}")
+            server.restart(signal.SIGTERM if turn % 2 else signal.SIGKILL)
+        outcome.figures["requests during changes"] = len(visitors.sent)
+        outcome.check(eventually(lambda: len(visitors.sent) >= REQUESTS, 900), "too few requests")
+    outcome.figures["requests"] = len(visitors.sent)
+    outcome.figures["reloads of Caddy during changes"] = server.count_reloads() - loads
+    outcome.faults += visitors.list_faults()
+
+
+def main(caddy=""):
     outcome = Outcome()
-
-    def release(number, *words):
-        (project / "more.yaml").write_text(OVERRIDE.format(name=NAME, release=number))
-        files = ("-f", project / "compose.yaml", "-f", project / "more.yaml")
-        server.sampan("compose", *files, "up", "-d", *words, **LONG)
-
-    def visit(chance, _number):
-        status, _ = server.fetch(NAME, "/auth/login", method=chance.choice(("GET", "POST")))
-        outcome.figures["requests"] += 1
-        outcome.check(status in {200, 400}, f"status {status}")  # 400: a post without its token
-        time.sleep(0.1)
-
-    began = time.monotonic()
-    release(0)
-    outcome.figures["seconds of compose up"] = round(time.monotonic() - began, 1)
-    server.await_page(NAME, "Sign in", "/auth/login")
-    outcome.figures["seconds until HTTPS"] = round(time.monotonic() - began, 1)
-    with run_clients([visit] * 4, outcome):
-        for number in range(1, updates + 1):
-            release(number, "--rolling")
-            has_it = f"RELEASE={number}" in server.inspect("microblog-web-1")["Config"]["Env"]
-            outcome.check(has_it, f"update {number} wasn't made")
-        for number in range(restarts):
-            server.restart(signal.SIGKILL if number % 2 else signal.SIGTERM)
-            time.sleep(1)
-    outcome.figures["starts and reloads of Caddy"] = server.count_reloads()
-    check_log(server, outcome)
-    return outcome
-
-
-def main(updates, restarts, caddy=""):
-    with tempfile.TemporaryDirectory() as scratch:
-        project = shutil.copytree(ROOT / "examples/microblog", Path(scratch, "microblog"))
-        archive = build_images(Path(scratch), project)
-        with WebServer().running(busybox=False) as server, server.running_authority():
-            if caddy:
-                server.shell(f"cp {caddy} /usr/local/bin/caddy")
-            server.sampan("load", "-i", archive, **LONG)
-            outcome = measure(server, project, int(updates), int(restarts))
-    sys.stdout.write(f"{dict(outcome.figures)}\nfaults: {outcome.faults[:20]}\n")
+    with WebServer().running() as server, server.running_authority(is_slow=True):
+        if caddy:
+            server.shell(f"cp {caddy} /usr/local/bin/caddy")
+        start_sites(server, outcome)
+        change_under_load(server, outcome)
+        check_log(server, outcome)
+    sys.stdout.write(
+        f"{dict(outcome.figures)}\n{len(outcome.faults)} faults: {outcome.faults[:20]}\n"
+    )
     return bool(outcome.faults)
 
 

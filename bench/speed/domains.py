@@ -1,0 +1,101 @@
+"""Requests through a domain, beside the same Caddy with a plain `reverse_proxy`.
+
+As root, with PYTHONPATH=tests:  python -m bench.speed.domains [CADDY]
+
+wrk asks by HTTPS on 16 connections, and nginx answers in a container. Beside requests a second,
+Caddy's processor time for each is given, since that varies less on a busy machine.
+"""
+
+import os
+import re
+import statistics
+import sys
+from pathlib import Path
+
+from integration.harness import BUSYBOX, eventually
+from integration.internet.authority import WebServer
+from integration.internet.counted import HOST_MOUNTS
+from programs import program
+
+TURNS = 7
+NGINX = """daemon off; user root; pid /tmp/pid; events {}
+http { access_log off; client_body_temp_path /tmp; proxy_temp_path /tmp; fastcgi_temp_path /tmp;
+    uwsgi_temp_path /tmp; scgi_temp_path /tmp; server { return 200 hello; } }"""
+PLAIN = """{
+admin off
+skip_install_trust
+auto_https disable_redirects
+}
+site.internal:8443 {
+tls internal
+reverse_proxy ADDRESS:80
+}
+site.internal:8444 {
+tls internal
+reverse_proxy ADDRESS:80 {
+transport http {
+keepalive off
+}
+}
+}
+"""
+PORTS = {"plain": 8443, "plain, no kept connections": 8444, "domain": 443}
+
+
+def read_processor_s(pid):
+    fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
+    return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
+
+
+def measure(server, port, pid):
+    """Return requests a second, and Caddy's microseconds for each."""
+    before_s = read_processor_s(pid)
+    said = server.shell(f"{program('wrk')} -t1 -c16 -d2s https://site.internal:{port}/")
+    assert "Non-2xx" not in said, said
+    count = int(re.search(r"(\d+) requests in", said)[1])
+    rate = float(re.search(r"Requests/sec: *([\d.]+)", said)[1])
+    return rate, (read_processor_s(pid) - before_s) / count * 1e6
+
+
+def start_site(server):
+    """Start nginx with a domain, and return its container's address."""
+    (server.home / "nginx.conf").write_text(NGINX)
+    mounts = [f"--volume={mount}" for mount in (*HOST_MOUNTS, f"{server.home}/nginx.conf:/conf")]
+    command = (program("nginx"), "-e", "stderr", "-c", "/conf")
+    server.docker(
+        "run",
+        "-d",
+        "--name=site",
+        "-l",
+        "org.sampan.domain=site.internal",
+        *mounts,
+        BUSYBOX,
+        *command,
+    )
+    server.shell("echo 127.0.0.1 site.internal >>/etc/hosts")
+    return server.inspect("site")["NetworkSettings"]["Networks"]["bridge"]["IPAddress"]
+
+
+def main(caddy=""):
+    with WebServer().running() as server:
+        if caddy:
+            server.shell(f"cp {caddy} /usr/local/bin/caddy")
+        (server.home / "Caddyfile").write_text(PLAIN.replace("ADDRESS", start_site(server)))
+        with server.serving(
+            f"env HOME={server.home} caddy run --config {server.home}/Caddyfile"
+        ) as plain:
+            for port in PORTS.values():
+                ask = f"curl -ks https://site.internal:{port} || true"
+                eventually(lambda ask=ask: server.shell(ask) == "hello")
+            results = {title: [] for title in PORTS}
+            for _ in range(TURNS):
+                for title, port in PORTS.items():
+                    pid = server.find_caddy() if title == "domain" else plain.pid
+                    results[title].append(measure(server, port, pid))
+    for title, turns in results.items():
+        rate, took_us = map(statistics.median, zip(*turns, strict=True))
+        sys.stdout.write(f"{title}: {rate:.0f} requests a second, {took_us:.0f} µs each\n")
+
+
+if __name__ == "__main__":
+    main(*sys.argv[1:])
