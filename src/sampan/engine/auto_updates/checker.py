@@ -87,6 +87,7 @@ class ReleaseChecker(Collaborator, kw_only=True):
     tagger: Tagger
     documents: Documents
     _histories: dict[str, SubjectHistory] = field(default_factory=dict)
+    _new_names: dict[str, str] = field(default_factory=dict)  # of renamed containers, by lineage
     _saving: asyncio.Lock = field(default_factory=asyncio.Lock)
 
     async def load(self) -> None:
@@ -101,15 +102,21 @@ class ReleaseChecker(Collaborator, kw_only=True):
                 await self.workers.run(self.documents.remove, subject)
 
     def get_history(self, watched: Watched) -> SubjectHistory:
-        return self._histories.setdefault(watched.subject, SubjectHistory())
+        return self._histories.setdefault(self._find_subject(watched), SubjectHistory())
+
+    def _find_subject(self, watched: Watched) -> str:
+        """Return a container's subject as it is now: an update may outlast a `rename`."""
+        name = self._new_names.get(watched.container.history_key)
+        return name_subject(name, watched.reference) if name else watched.subject
 
     async def save(self, watched: Watched) -> None:
         async with self._saving:
             body = msgspec.json.encode(self.get_history(watched))
-            await self.workers.run(self.documents.put, watched.subject, body)
+            await self.workers.run(self.documents.put, self._find_subject(watched), body)
 
     async def follow_rename(self, watched: Watched, old_name: str) -> None:
         """Move a lone container's history to its new name, away from whoever takes the old one."""
+        self._new_names[watched.container.history_key] = watched.container.name
         old_subject = name_subject(old_name, watched.reference)
         history = self._histories.pop(old_subject, None)
         if history is None:

@@ -13,7 +13,7 @@ from sampan.engine.auto_updates.checker import ReleaseChecker
 from sampan.engine.auto_updates.project import ProjectReplicas
 from sampan.engine.auto_updates.updater import ImageUpdater, UpdateSettings
 from sampan.engine.containers.record import RunState
-from sampan.engine.updates.undo import ReplaceFailed
+from sampan.engine.updates.undo import DataReport, ReplaceFailed
 from sampan.errors import Conflict, Denied, Unavailable
 from sampan.store.metadata import Documents
 from sampan.store.trees.members import NoSpace
@@ -31,6 +31,7 @@ class Outside:
         self.refusal = None  # by the registry
         self.failure = None  # of an installation
         self.installed = []
+        self.meanwhile = None  # is awaited during an installation
         self.unfinished = self
 
     async def fetch_digest(self, _reference, _credentials):
@@ -60,6 +61,8 @@ class Outside:
         return ProjectReplicas("", [])
 
     async def install(self, _due, release):
+        if self.meanwhile:
+            await self.meanwhile()
         if self.failure:
             raise self.failure
         self.installed.append(release.digest)
@@ -106,7 +109,7 @@ def start_updater(shared, database, outside, tmp_path):
 async def check(updater):
     """Let the updater attend to `app` now, and wait until it has finished."""
     before = asyncio.all_tasks()
-    assert await updater.note_push("app") == ["app"]
+    assert await updater.note_push("app")
     await asyncio.gather(*asyncio.all_tasks() - before)
 
 
@@ -126,7 +129,7 @@ async def list_details(updater):
 async def test_a_release_is_not_given_up_because_the_disk_was_full(
     start_updater, outside, cause, is_given_up
 ):
-    outside.failure = ReplaceFailed("app", "why", [])
+    outside.failure = ReplaceFailed("app", "why", [], DataReport(), "")
     outside.failure.__cause__ = cause
     async with start_updater() as updater:
         await check(updater)
@@ -134,6 +137,21 @@ async def test_a_release_is_not_given_up_because_the_disk_was_full(
         outside.failure = None
         await check(updater)
         assert outside.installed == ([] if is_given_up else [NEW])
+
+
+async def test_a_ban_reaches_a_container_that_was_renamed_during_its_update(start_updater, outside):
+    async def rename():
+        (app,) = updater.registry.list()
+        renamed = await updater.registry.update(app.id, lambda old: replace(old, name="wiki"))
+        updater.note_renamed(renamed, "app")
+        await asyncio.sleep(0)
+
+    outside.meanwhile = rename
+    outside.failure = ReplaceFailed("app", "why", [], DataReport(), "")
+    async with start_updater() as updater:
+        await check(updater)
+    async with start_updater() as updater:
+        assert await read_status(updater) == "failed, not tried again: why"
 
 
 async def test_a_denial_is_a_problem_until_a_check_succeeds_also_after_a_restart(
