@@ -58,8 +58,24 @@ def test_a_misnamed_file_closes_its_site(server):
     server.await_page("e.test", "more")
     for name in ("a.test", "b.test", "c.test", "d.test"):
         server.await_page(name, UNAVAILABLE, status=503)
-    assert "adm.caddy doesn't count: name it a.test.caddy" in server.describe("a.test")["Error"]
+    assert "adm.caddy doesn't count" in server.describe("a.test")["Error"]
     assert "are for one name" in server.describe("d.test")["Error"]
+
+
+def test_a_file_in_a_subfolder_closes_its_site(server):
+    files = ("sub/deep/a.test.caddy", "B.test/Caddyfile", "old.bak/e.test.caddy", "sub/note")
+    for name in (*files, "common/guard"):
+        (server.folder / name).parent.mkdir(parents=True, exist_ok=True)
+        (server.folder / name).write_text(GUARD)
+    (server.folder / "Caddyfile").write_text(f"https://c.test {{\n{GUARD}}}\n")
+    (server.folder / "d.test.caddy").write_text(f"# import {server.folder}/common/*\n{GUARD}")
+    run_site(server, "site", "a.test, b.test, c.test, d.test, e.test")
+    server.await_page("e.test", "site")
+    server.await_page("d.test", "keep out", status=403)
+    for name in ("a.test", "b.test", "c.test"):
+        server.await_page(name, UNAVAILABLE, status=503)
+    eventually(lambda: all(name in list_problems(server) for name in (*files[:2], "sub/note")))
+    assert "common/guard" not in list_problems(server)
 
 
 def test_a_refused_file_closes_its_site_unless_an_earlier_one_was_valid(either):

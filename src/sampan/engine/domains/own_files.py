@@ -3,14 +3,15 @@
     NAME.caddy           directives for the site of this name, in any spelling of the name
     ANY.crt, ANY.key     a certificate chain and its key, for all the names that it covers
 
-A snippet may be a guard. So a file that seems meant for a site, but doesn't count, closes that
-site, and any other file without a use is reported.
+A snippet may be a guard. So a file that seems meant for a site, but has a wrong name or place,
+closes that site, and any other file without a use is reported.
 
 Caddy can't read root's files, so it gets copies. A copy is named by its content: a renewed file
 changes the Caddyfile, and so causes a reload. All methods block.
 """
 
 import hashlib
+import re
 from collections.abc import Collection
 from contextlib import suppress
 from pathlib import Path
@@ -27,6 +28,7 @@ _SNIPPET = ".caddy"
 _CHAIN = ".crt"
 _KEY = ".key"
 _OF_CERTIFICATES = (_CHAIN, _KEY, ".pem", ".csr", ".cer")
+_DEPTH = 4  # of subfolders, whose links may lead in circles
 _PUT_ASIDE = ("~", "#", ".bak", ".old", ".orig", ".off", ".disabled")
 
 
@@ -41,10 +43,12 @@ class OwnFiles:
         self._folder = folder
         self._caddy_folder = caddy_folder
         self._paths: list[Path] = []
+        self._nested: list[Path] = []  # in subfolders, where no file counts
         self._folder_fault = ""
         self._is_missing = False
         try:
-            self._paths = sorted(filter(_is_in_use, folder.iterdir()))
+            for path in _list_files(folder, _DEPTH):
+                (self._paths if path.parent == folder else self._nested).append(path)
         except FileNotFoundError:
             self._is_missing = True
         except OSError as error:
@@ -62,9 +66,17 @@ class OwnFiles:
         """
         if self._is_missing and last and last.snippet:  # its disk may not be mounted
             raise UnusableSnippet(f"{self._folder} is gone: restore it, or make it anew")
-        source = self._find_snippet(name, containers)
+        source = self._find_snippet(name)
         try:
             snippet = _read_text(source) if source else ""
+        except InvalidArgument as error:
+            raise UnusableSnippet(error.message) from error
+        for path in (*self._paths, *self._nested):
+            is_used = path == source or self._is_mentioned(path, snippet)
+            if not is_used and _seems_meant(path, self._folder, name, containers):
+                right = self._folder / f"{name}{_SNIPPET}"
+                raise UnusableSnippet(f"{path} doesn't count: its directives belong in {right}")
+        try:
             chain = self._find_chain(name)
             copy = self.copy(chain, self._find_key(chain)) if chain else ""
         except InvalidArgument as error:
@@ -78,8 +90,13 @@ class OwnFiles:
             used.update(self._list_snippets(name))
             for chain in self._list_chains(name):
                 used.update((chain, self._find_key(chain)))
-        unused = [path for path in self._paths if path not in used and not path.is_dir()]
-        return [str(path) for path in unused if str(path) not in mentions]
+        unused = [path for path in self._paths if path not in used]
+        unused += [path for path in self._nested if path.suffix.lower() not in _OF_CERTIFICATES]
+        return [str(path) for path in unused if not self._is_mentioned(path, mentions)]
+
+    def _is_mentioned(self, path: Path, text: str) -> bool:
+        """Return whether a snippet names the file, or all of its subfolder, as `import` does."""
+        return str(path) in text or (path.parent != self._folder and f"{path.parent}/*" in text)
 
     def _list_ending(self, suffix: str) -> list[Path]:
         return [path for path in self._paths if path.suffix.lower() == suffix]
@@ -87,18 +104,13 @@ class OwnFiles:
     def _list_snippets(self, name: str) -> list[Path]:
         return [path for path in self._list_ending(_SNIPPET) if _fold(path.stem) == name]
 
-    def _find_snippet(self, name: str, containers: Collection[str]) -> Path | None:
+    def _find_snippet(self, name: str) -> Path | None:
         if self._folder_fault:
             raise UnusableSnippet(self._folder_fault)
         snippets = self._list_snippets(name)
         if len(snippets) > 1:
             raise UnusableSnippet(f"{snippets[0]} and {snippets[1]} are for one name: keep one")
-        if snippets:
-            return snippets[0]
-        for path in self._paths:
-            if _seems_meant(path, name, containers):
-                raise UnusableSnippet(f"{path} doesn't count: name it {name}{_SNIPPET}")
-        return None
+        return snippets[0] if snippets else None
 
     def _list_chains(self, name: str) -> list[Path]:
         """Return the chains that cover the name, the best one last."""
@@ -133,6 +145,17 @@ class OwnFiles:
                 path.unlink()
 
 
+def _list_files(folder: Path, depth: int) -> list[Path]:
+    """Return the files in use, also those of subfolders. Raises OSError."""
+    files = []
+    for path in sorted(filter(_is_in_use, folder.iterdir())):
+        if not path.is_dir():
+            files.append(path)
+        elif depth:
+            files += _list_files(path, depth - 1)
+    return files
+
+
 def _is_in_use(path: Path) -> bool:
     """Return whether a file is neither hidden, nor an editor's, nor put aside."""
     return not path.name.startswith(".") and not path.name.lower().endswith(_PUT_ASIDE)
@@ -146,17 +169,26 @@ def _fold(stem: str) -> str:
         return stem.lower()
 
 
-def _seems_meant(path: Path, name: str, containers: Collection[str]) -> bool:
-    """Return whether a file has the site's name with a wrong ending, or its container's name."""
+def _seems_meant(path: Path, folder: Path, name: str, containers: Collection[str]) -> bool:
+    """Return whether a file, or its subfolder, is named after the site or its container.
+
+    So is a whole Caddyfile that has a block for the site.
+    """
     suffix = path.suffix.lower()
-    if suffix in _OF_CERTIFICATES or path.is_dir():
+    if suffix in _OF_CERTIFICATES:
         return False
-    if suffix == _SNIPPET and path.stem.lower() in containers:
-        return True
-    stems = {path.name, path.name.lower().rpartition(_SNIPPET)[0]}
-    if suffix != _SNIPPET:
+    stems = set(path.relative_to(folder).parts[:-1])
+    if suffix == _SNIPPET:
         stems.add(path.stem)
-    return name in map(_fold, stems)
+    if not set(map(str.lower, stems)).isdisjoint(containers):
+        return True
+    stems |= {path.name, path.stem, path.name.lower().rpartition(_SNIPPET)[0]}
+    if name in map(_fold, stems):
+        return True
+    if path.name.lower() == "caddyfile" and path.is_file():
+        with suppress(InvalidArgument):
+            return name in map(_fold, re.split(r"[\s,:/{]+", _read_text(path)))
+    return False
 
 
 def _load_leaf(path: Path) -> x509.Certificate | None:
