@@ -5,6 +5,7 @@
     sh         waits for our end, however it comes; ends the login and removes the folder
 
 So a command stays within sshd's limits, and the engine sees one process, as `undo` needs.
+Opening a connection takes ssh a round trip, so a few are kept open in advance.
 """
 
 import _socket
@@ -22,11 +23,12 @@ _ASK = "context inspect --format '{{.Endpoints.docker.Host}}' 2>/dev/null"
 _FIND_HOST = f"$(if command -v sampan >/dev/null 2>&1; then sampan {_ASK}; else docker {_ASK}; fi)"
 _PING = b"GET /_ping HTTP/1.1\r\nHost: docker\r\nConnection: close\r\n\r\n"
 _CLEAN_UP = 'read -r _; ssh -F /dev/null -S "$1/control" -O exit engine; rm -rf -- "$1"'
+_SPARE_CONNECTIONS = 4  # as many as Compose needs at once to look at a project
 _LONGEST_FOLDER = 50  # a socket's path has about 100 bytes, and ssh needs some of them
 
 
 class SshTunnel:
-    """A login that lasts until `close`, or the end of this process."""
+    """A login that lasts until `close`, or the end of this process. For one thread at a time."""
 
     def __init__(self, address: str, destination: tuple[str, ...], remote_socket: str) -> None:
         """Begin to log in. `destination` are ssh's last words. Raises OSError."""
@@ -34,6 +36,7 @@ class SshTunnel:
         self._folder = _make_folder()
         self._control = f"{self._folder}/control"
         self._socket_path = f"{self._folder}/engine"
+        self._spare: list[_socket.socket] = []  # the oldest first
         # Sessions of their own: Ctrl-C is for us to pass on, and must not end the connection.
         self._cleaner = subprocess.Popen(
             ("sh", "-c", _CLEAN_UP, "sh", self._folder),
@@ -61,7 +64,7 @@ class SshTunnel:
         if not ask_ssh(*control, "-O", "forward", "-L", sockets, "engine"):
             return False
         try:
-            stream = self.dial()
+            stream = SocketStream(self._connect())
         except OSError:
             return False
         try:
@@ -91,21 +94,43 @@ class SshTunnel:
 
     def dial(self) -> SocketStream:
         """Open a stream to the engine. Raises OSError once the login has ended."""
+        if self._spare and not _is_open(self._spare[0]):  # the engine has restarted
+            self._close_spare()
+        while len(self._spare) <= _SPARE_CONNECTIONS:
+            self._spare.append(self._connect())
+        return SocketStream(self._spare.pop(0))
+
+    def _close_spare(self) -> None:
+        while self._spare:
+            self._spare.pop().close()
+
+    def _connect(self) -> _socket.socket:
         connected = _socket.socket(_socket.AF_UNIX, _socket.SOCK_STREAM)
         try:
             connected.connect(self._socket_path)
         except OSError:
             connected.close()
             raise
-        return SocketStream(connected)
+        return connected
 
     def close(self) -> None:
+        self._close_spare()
         self._login.terminate()
         self._login.wait()
         for pipe in (self._login.stdin, self._login.stdout):
             assert pipe is not None
             pipe.close()
         self._cleaner.communicate()
+
+
+def _is_open(unused: _socket.socket) -> bool:
+    try:
+        unused.recv(1, _socket.MSG_PEEK | _socket.MSG_DONTWAIT)
+    except BlockingIOError:
+        return True
+    except OSError:
+        return False
+    return False
 
 
 def ask_ssh(*command: str) -> bool:
