@@ -24,6 +24,8 @@ ENVIRONMENT_FILE = f"{PREFIX}project.environment_file"
 SOURCE_FILES = f"{PREFIX}project.sampan_files"  # ours: a JSON array of paths, for backups
 SENT_FILES = f"{PREFIX}sampan_sent"  # ours: the digests of the client's files by target, as JSON
 FILES_DIGEST = f"{PREFIX}sampan_digest"  # ours: on the image that holds such files
+# Set by a restore, as JSON: for shared containers' ids, those with which the hash was made.
+FORMER_IDS = f"{PREFIX}sampan_former_ids"
 VERSION = f"{PREFIX}version"
 REPLACE = f"{PREFIX}replace"
 SLUG = f"{PREFIX}slug"

@@ -1,6 +1,6 @@
 """The reasons why an existing container isn't the one that the project wants now. Pure."""
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from posixpath import normpath
 
@@ -9,13 +9,14 @@ from sampan.compose.apply.mounts import describe_sent_files
 from sampan.compose.apply.references import hash_resolved_service, resolve_references
 from sampan.compose.apply.translate import name_image
 from sampan.compose.model.hashes import hash_bytes
-from sampan.compose.model.labels import SENT_FILES
+from sampan.compose.model.labels import FORMER_IDS, SENT_FILES
 from sampan.compose.model.model import ComposeService, Project
 from sampan.compose.plan.actions import ActionKind, PlanAction, Subject
 from sampan.compose.plan.images import list_mounted_images
 from sampan.compose.plan.observe import ObservedContainer, ObservedProject
 from sampan.compose.plan.ordering import SERVICE_MODE, list_references
 from sampan.errors import InvalidArgument
+from sampan.lib.jsontext import NotJson, decode
 from sampan.lib.labels import UPDATE, read_labels
 
 VOLUME = "volume"
@@ -34,6 +35,18 @@ def explain_kept_image(
         if text := compare_images(name_image(project, service), container.reference, rules)[1]:
             return [f"service {service.name} {text}"]
     return []
+
+
+def _map_to_former_ids(
+    ids: Mapping[str, Sequence[str]], container: ObservedContainer
+) -> dict[str, list[str]]:
+    """Return the services' container ids as they were before this container was restored."""
+    former = None
+    with suppress(NotJson):
+        former = decode(container.labels.get(FORMER_IDS, "{}"))
+    if not isinstance(former, dict):
+        former = {}
+    return {name: [str(former.get(now, now)) for now in present] for name, present in ids.items()}
 
 
 class ContainerComparison:
@@ -84,6 +97,9 @@ class ContainerComparison:
             }
             if any(not found for found in known.values()):
                 return "it shares with a container that is gone"
+            restored = resolve_references(service, _map_to_former_ids(known, container))
+            if hash_resolved_service(restored) == container.config_hash:
+                return ""
             service = resolve_references(service, known)
         if hash_resolved_service(service) == container.config_hash:
             return ""

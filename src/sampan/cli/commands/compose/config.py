@@ -18,6 +18,7 @@ from sampan.compose.load.interpolate import list_variables
 from sampan.compose.load.load import load_project, load_tree
 from sampan.compose.model.encode import to_json, to_yaml
 from sampan.compose.model.hashes import hash_service
+from sampan.compose.model.label_checks import list_deploy_warnings
 from sampan.compose.model.render import render_project
 from sampan.compose.plan.ordering import order_services
 from sampan.lib.jsontext import decode
@@ -90,7 +91,7 @@ def _load(
     if not environment:
         options = replace(options, resolve_environment=False)
     project = load_project(options)
-    for warning in project.warnings:
+    for warning in (*project.warnings, *list_deploy_warnings(project)):
         context.warn(warning)
     return project
 
