@@ -35,6 +35,7 @@ from sampan.daemon.mechanisms import (
 )
 from sampan.daemon.swarm_seat import SwarmSeat
 from sampan.engine.info import EngineFacts, SystemInfo, backing_filesystem, read_machine_info
+from sampan.engine.updates.compose_updates import ComposeUpdates
 from sampan.engine.volumes import Volumes
 from sampan.lib import provenance
 from sampan.lib.concurrency.workers import Workers
@@ -46,9 +47,11 @@ from sampan.runtime import subids
 from sampan.runtime.runtimes import read_version
 from sampan.runtime.spec.supported_limits import list_lacks
 from sampan.server.app import ApiServer
+from sampan.server.compose_updates import ComposeUpdateRoutes
 from sampan.server.restricted.routes import make_socket_routes
 from sampan.server.routers.events import EventArchive, EventsRouter
 from sampan.server.routers.system import SystemRouter
+from sampan.server.routes import EngineRoute
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
@@ -138,7 +141,7 @@ class Daemon:
         )
         routes = [*system.routes(), *EventsRouter(core.events, self._archive).routes()]
         self.server = ApiServer(
-            [*routes, *containers.make_routes(), *make_socket_routes(host_sockets)],
+            [*routes, *_make_container_routes(core, containers), *make_socket_routes(host_sockets)],
             more_follow=True,
             experimental=config.experimental,
             observe=metrics.observe if metrics else None,
@@ -318,3 +321,9 @@ def _list_security_options(config: DaemonConfig, *, remapped: bool) -> tuple[str
 def _encode_list(values: Sequence[str]) -> str:
     """Encode a list as dockerd does in the attributes of events."""
     return json.dumps(list(values), separators=(",", ":"))
+
+
+def _make_container_routes(core: Core, containers: ContainerWiring) -> list[EngineRoute]:
+    updates = ComposeUpdates(**core.shared, replacer=containers.replacer)
+    wrapper = ComposeUpdateRoutes(updates=updates, lister=containers.lister)
+    return wrapper.wrap(containers.make_routes())

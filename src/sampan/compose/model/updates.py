@@ -5,6 +5,7 @@
              snapshot: auto}
 
 A service's settings go before those at the top of the file. The engine gets them as labels.
+With the label `org.sampan.update.order=rolling`, which Docker Compose passes on, labels count too.
 """
 
 from collections.abc import Mapping
@@ -24,7 +25,9 @@ _TIMES = ("drain", "timeout", "monitor")
 
 def read_update_settings(project: Project, service: ComposeService) -> dict[str, str]:
     """Return the service's settings; none if it asks for no update. Raises InvalidArgument."""
-    found = {**_read_level(project.extensions), **_read_level(service.extensions)}
+    found = _read_level(project.extensions)
+    found |= _read_own_labels(service)
+    found |= _read_level(service.extensions)
     for key, text in found.items():
         if complaint := _find_fault(key, text):
             raise InvalidArgument(f'service "{service.name}": x-sampan.update: {complaint}')
@@ -49,6 +52,15 @@ def is_sharing(project: Project, service: ComposeService) -> bool:
 def make_update_labels(project: Project, service: ComposeService) -> dict[str, str]:
     settings = read_update_settings(project, service)
     return {UPDATE_SETTING + key: text for key, text in settings.items() if text != RECREATE}
+
+
+def _read_own_labels(service: ComposeService) -> dict[str, str]:
+    """Return the settings in the labels of a service that asks for rolling updates by label."""
+    labels = read_labels(service.labels)
+    if labels.get(UPDATE_SETTING + ORDER) != ROLLING:
+        return {}
+    settings = {key: labels.get(UPDATE_SETTING + key, "") for key in (*_CHOICES, *_TIMES)}
+    return {key: text for key, text in settings.items() if not _find_fault(key, text)}
 
 
 def _read_level(extensions: Mapping[str, Any]) -> dict[str, str]:

@@ -1,0 +1,275 @@
+"""Rolling updates under an unchanged Docker Compose, for services with `update.order=rolling`.
+
+Compose recreates all changed containers, and only then runs migrations and starts them:
+
+    create OLDID_NAME   makes the hidden successor; its update waits
+    stop, rm the old    each is answered once, in this order, and not done
+    rename the new      the same
+    list                Compose's list for its starts shows the successor in the old one's place
+    start the new       is the update, and is answered at the switch or with the failure
+
+Only the program that created the successor gets such answers. Every other call is real, and a real
+stop or removal calls the update off. So does Compose's silence. Nothing here is stored: the next
+daemon undoes a successor that hasn't started.
+"""
+
+import asyncio
+import time
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager, suppress
+from enum import IntEnum
+from functools import partial
+
+from msgspec import Struct, field
+
+from sampan.engine.containers.create.validate import parse_container_mode
+from sampan.engine.containers.record import Container
+from sampan.engine.containers.verb import ContainerVerb
+from sampan.engine.updates.policy import ReplacePolicy, read_policy
+from sampan.engine.updates.readiness import check_wanted
+from sampan.engine.updates.replacer import ReplaceOptions, Replacer
+from sampan.errors import Conflict, SampanError
+from sampan.lib.ids import ContainerId, short
+from sampan.lib.labels import COMPOSE, UPDATE_SETTING, read_labels
+from sampan.wire.containers import CreateRequest, HostSettings
+
+SILENCE_S = 30.0  # without a call of Compose about the project
+LONGEST_WAIT_S = 1800.0  # backups wait for an update
+COMMAND = "docker compose up"  # in the history
+_LOOK_S = 0.2
+_REPLICA_LABELS = tuple(COMPOSE + key for key in ("project", "service", "container-number"))
+
+
+class ComposeStep(IntEnum):
+    """The last of Compose's calls that an update has seen."""
+
+    CREATED = 0
+    STOPPED = 1
+    REMOVED = 2
+    RENAMED = 3
+    LISTED = 4  # Compose has learnt whom to start
+    STARTING = 5  # it starts other containers; a later `up` must not take this one over
+    STARTED = 6
+
+
+class WaitingUpdate(Struct, kw_only=True):
+    """An update from Compose's `create` to its switch. `agent` is that client's user agent."""
+
+    old: Container
+    agent: str
+    heard_s: float = field(default_factory=time.monotonic)
+    open_calls: int = 0
+    step: ComposeStep = ComposeStep.CREATED
+    new_id: ContainerId | None = None
+    is_superseded: bool = False
+    failure: Exception | None = None
+    created: asyncio.Event = field(default_factory=asyncio.Event)  # also set after a failure
+    started: asyncio.Event = field(default_factory=asyncio.Event)
+    settled: asyncio.Event = field(default_factory=asyncio.Event)  # switched, or undone
+
+
+class ComposeUpdates(ContainerVerb, kw_only=True):
+    replacer: Replacer
+    waiting: dict[ContainerId, WaitingUpdate] = field(default_factory=dict)  # by the old one's id
+    _creating: dict[str, asyncio.Lock] = field(default_factory=dict)  # by project
+
+    def find_replaced(self, name: str, request: CreateRequest) -> Container | None:
+        """Return the container that this creation of Compose's is to update, if it can be one."""
+        labels = read_labels(request.Labels)
+        if f"{COMPOSE}replace" not in labels or labels.get(f"{UPDATE_SETTING}order") != "rolling":
+            return None
+        old = self.registry.find(name.partition("_")[2])
+        if old is None or name != f"{short(old.id)}_{old.name}" or old.succession:
+            return None
+        if old.state.status != "running" or not old.kind.is_updated:
+            return None
+        if any(old.given_labels.get(key) != labels.get(key) for key in _REPLICA_LABELS):
+            return None
+        return old
+
+    def explain_obstacle(self, old: Container, request: CreateRequest) -> str:
+        """Return why the container must be recreated as Docker would; "" if it can be updated."""
+        others = [other for other in self.registry.list() if other.id != old.id]
+        if any(_list_shared(other.host) & {old.id, old.name} for other in others):
+            return "other containers share its namespaces or volumes"
+        if _list_shared(request.HostConfig or HostSettings()) != _list_shared(old.host):
+            return "it shares with a container that is replaced"
+        written = _list_written(old)
+        replicas = [other for other in others if other.service == old.service]
+        is_common = any(written & _list_written(replica) for replica in replicas)
+        if is_common and not _read_policy(request).share_volumes:
+            return "its replicas write to one volume, and share-volumes isn't set"
+        return ""
+
+    async def create(
+        self, old: Container, request: CreateRequest, platform: str | None, agent: str
+    ) -> ContainerId:
+        """Create the successor, whose update then waits for its start. Raises as a creation."""
+        async with self._creating.setdefault(old.project, asyncio.Lock()):
+            if earlier := self.waiting.get(old.id):
+                if earlier.step is ComposeStep.STARTED:
+                    raise Conflict(f"container {old.name} is already being replaced")
+                earlier.is_superseded = True
+                await earlier.settled.wait()
+            await self._note_change(old, request, agent)
+            update = self.waiting[old.id] = WaitingUpdate(old=old, agent=agent)
+            options = ReplaceOptions(
+                platform=platform,
+                renew_volumes=True,  # Compose names the volumes that it wants carried over
+                listener=partial(self._hear_stage, update),
+            )
+            self.background.spawn(self._run(update, request, options), what=f"update {old.name}")
+            await update.created.wait()
+        if update.failure is not None:
+            raise update.failure
+        assert update.new_id is not None
+        return update.new_id
+
+    async def _note_change(self, old: Container, request: CreateRequest, agent: str) -> None:
+        """Enter the container into the history, in one change with the others of this `up`."""
+        siblings = [
+            update.old.id
+            for update in self._list_of(old.project, agent)
+            if update.step <= ComposeStep.RENAMED
+        ]
+        saved = [old.id] if _read_policy(request).snapshot == "true" else []
+        await self.replacer.histories.note_change(
+            old.project,
+            COMMAND,
+            [old.id],
+            saved,
+            joining=siblings[-1] if siblings else "",
+        )
+
+    async def _run(
+        self, update: WaitingUpdate, request: CreateRequest, options: ReplaceOptions
+    ) -> None:
+        try:
+            await self.replacer.replace(update.old.id, request, options)
+        except Exception as error:  # noqa: BLE001 - it is the answer to `create` or `start`
+            if not update.settled.is_set():
+                update.failure = error
+        finally:
+            self._settle(update)
+
+    def _settle(self, update: WaitingUpdate) -> None:
+        if self.waiting.get(update.old.id) is update:
+            del self.waiting[update.old.id]
+        update.created.set()
+        update.settled.set()
+
+    async def _hear_stage(
+        self, update: WaitingUpdate, stage: str, container: Container, _detail: str
+    ) -> None:
+        if stage == "created":
+            update.new_id = container.id
+            update.heard_s = time.monotonic()
+            update.created.set()
+            await self._await_start(update, container)
+        elif stage == "switched":
+            self._settle(update)
+
+    async def _await_start(self, update: WaitingUpdate, new: Container) -> None:
+        """Hold the update until Compose's start. Raises Conflict if that will not come."""
+        deadline_s = time.monotonic() + LONGEST_WAIT_S
+        while not update.started.is_set():
+            check_wanted(new.id, self.registry)
+            now_s = time.monotonic()
+            if update.is_superseded:
+                raise Conflict("Docker Compose created another container before it started this")
+            if now_s > deadline_s or (not update.open_calls and now_s > update.heard_s + SILENCE_S):
+                raise Conflict("Docker Compose didn't start the new container")
+            with suppress(TimeoutError):
+                async with asyncio.timeout(_LOOK_S):
+                    await update.started.wait()
+
+    def skip_call(self, step: ComposeStep, text: str, agent: str, new_name: str = "") -> bool:
+        """Return whether this stop, removal or rename is Compose's next, and is not to be done."""
+        update = self._find_update(text, is_new=step is ComposeStep.RENAMED)
+        if update is None or update.agent != agent or update.step != step - 1:
+            return False
+        if step is ComposeStep.RENAMED and new_name.removeprefix("/") != update.old.name:
+            return False
+        update.step = step
+        return True
+
+    def list_successors(self, project: str, agent: str) -> Mapping[ContainerId, Container]:
+        """Return the successors that Compose is to start, by the old containers' ids."""
+        successors = {}
+        for update in self._list_of(project, agent):
+            new = self.registry.find(update.new_id) if update.new_id else None
+            if new and update.step in {ComposeStep.RENAMED, ComposeStep.LISTED}:
+                update.step = ComposeStep.LISTED
+                successors[update.old.id] = new
+        return successors
+
+    async def start(self, text: str, agent: str) -> bool:
+        """Carry out the update of a successor, and return True; False for other containers.
+
+        Raises ReplaceFailed or UpdateCalledOff after an undo.
+        """
+        for sibling in self._list_of(self.find_project(text), agent):
+            if sibling.step is ComposeStep.LISTED:
+                sibling.step = ComposeStep.STARTING
+        update = self._find_update(text, is_new=True)
+        if update is None or update.agent != agent or update.step < ComposeStep.RENAMED:
+            return False
+        update.step = ComposeStep.STARTED
+        update.started.set()
+        await update.settled.wait()
+        if update.failure is not None:
+            raise update.failure
+        return True
+
+    @contextmanager
+    def hearing(self, project: str | None, agent: str) -> Iterator[None]:
+        """Count the block as a call of Compose about a project; with None, about any."""
+        updates = self._list_of(project, agent)
+        for update in updates:
+            update.open_calls += 1
+        try:
+            yield
+        finally:
+            for update in updates:
+                update.open_calls -= 1
+                update.heard_s = time.monotonic()
+
+    def find_project(self, text: str) -> str:
+        container = self._find_container(text)
+        return container.project if container else ""
+
+    def _list_of(self, project: str | None, agent: str) -> list[WaitingUpdate]:
+        return [
+            update
+            for update in self.waiting.values()
+            if update.agent == agent and project in {None, update.old.project}
+        ]
+
+    def _find_update(self, text: str, *, is_new: bool) -> WaitingUpdate | None:
+        container = self._find_container(text)
+        for update in self.waiting.values():
+            if container and container.id == (update.new_id if is_new else update.old.id):
+                return update
+        return None
+
+    def _find_container(self, text: str) -> Container | None:
+        try:
+            return self.registry.find(text)
+        except SampanError:  # the real verb says what is wrong with the name
+            return None
+
+
+def _read_policy(request: CreateRequest) -> ReplacePolicy:
+    return read_policy(read_labels(request.Labels))
+
+
+def _list_shared(host: HostSettings) -> set[str]:
+    """Return the containers whose namespaces or volumes these settings share."""
+    names = {parse_container_mode(mode) for mode in (host.NetworkMode, host.IpcMode, host.PidMode)}
+    names.update(text.partition(":")[0] for text in host.VolumesFrom or ())
+    return {name for name in names if name}
+
+
+def _list_written(container: Container) -> set[str]:
+    places = {point.name or point.source for point in container.mounts if point.rw}
+    return {place for place in places if place and not place.endswith(".sock")}

@@ -1,0 +1,133 @@
+"""The containers' routes as Docker Compose meets them when it updates a service.
+
+Each wrapper passes its call on unchanged, unless it belongs to the sequence that
+engine/updates/compose_updates.py describes.
+"""
+
+from collections.abc import Awaitable, Callable, Iterable
+from functools import partial
+
+from aiohttp import web
+from msgspec.structs import replace
+
+from sampan.engine.containers.record import Container
+from sampan.engine.containers.views.listing import Lister
+from sampan.engine.containers.views.rows import ContainerRow, summarise_row
+from sampan.engine.updates.compose_updates import ComposeStep, ComposeUpdates
+from sampan.lib.labels import COMPOSE
+from sampan.lib.structs import Collaborator
+from sampan.server.call import EngineCall
+from sampan.server.old_creation import adapt_request
+from sampan.server.routes import EngineRoute, Handler
+from sampan.wire.containers import CreateRequest
+from sampan.wire.versions import ApiVersion
+
+_OWN_AGENT = "Sampan-Client/"  # asks for updates by name, and means its recreations
+_ALL_NETWORKS_SINCE = ApiVersion(1, 44)  # before, Compose connects them in calls of their own
+_PROJECT_FILTER = f"{COMPOSE}project="
+_STARTS_FILTER = f"{COMPOSE}oneoff=False"
+
+_Wrapper = Callable[[Handler, EngineCall], Awaitable[web.StreamResponse]]
+
+
+class ComposeUpdateRoutes(Collaborator, kw_only=True):
+    updates: ComposeUpdates
+    lister: Lister
+
+    def wrap(self, routes: Iterable[EngineRoute]) -> list[EngineRoute]:
+        """Return the routes, with those that Compose calls in an update passing through here."""
+        wrappers: dict[str, _Wrapper] = {
+            "GET /containers/json": self._list,
+            "POST /containers/{id}/stop": partial(self._skip, ComposeStep.STOPPED),
+            "DELETE /containers/{id:.*}": partial(self._skip, ComposeStep.REMOVED),
+            "POST /containers/{id}/rename": partial(self._skip, ComposeStep.RENAMED),
+            "POST /containers/{id}/start": self._start,
+            "POST /containers/{id}/wait": _pass_on,
+            "GET /containers/{id:.*}/json": _pass_on,
+            "POST /exec/{id}/start": _pass_on,
+        }
+        wrapped = []
+        for route in routes:
+            endpoint = f"{route.method} {route.template}"
+            handler = route.handler
+            if endpoint == "POST /containers/create":
+                handler = partial(self._create, handler)
+            elif endpoint in wrappers:
+                handler = partial(self._hear, partial(wrappers[endpoint], handler), handler)
+            wrapped.append(replace(route, handler=handler))
+        return wrapped
+
+    async def _hear(self, wrapper: Handler, real: Handler, call: EngineCall) -> web.StreamResponse:
+        """Call the wrapper while an update waits, and count the call as Compose's."""
+        if not self.updates.waiting or call.is_restricted:
+            return await real(call)
+        is_exec = "/exec/" in call.request.path  # a hook, whose container the path doesn't name
+        project = None if is_exec else self.updates.find_project(call.params.get("id", "?"))
+        with self.updates.hearing(project, _read_agent(call)):
+            return await wrapper(call)
+
+    async def _create(self, real: Handler, call: EngineCall) -> web.StreamResponse:
+        agent = _read_agent(call)
+        name = call.text("name")
+        is_interim = name[12:13] == "_"
+        if not is_interim or agent.startswith(_OWN_AGENT) or call.version < _ALL_NETWORKS_SINCE:
+            return await real(call)
+        request = await call.optional_body(CreateRequest)
+        old = self.updates.find_replaced(name, request) if request else None
+        if request is None or old is None:
+            return await real(call)
+        request = adapt_request(request, call.answers)
+        if obstacle := self.updates.explain_obstacle(old, request):
+            made = await self.updates.replacer.creator.create(
+                request, name=name, platform=call.text("platform") or None
+            )
+            warning = f"{old.name} is recreated without a rolling update: {obstacle}"
+            return call.reply({"Id": made.id, "Warnings": [*made.warnings, warning]}, status=201)
+        with self.updates.hearing(old.project, agent):
+            new_id = await self.updates.create(old, request, call.text("platform") or None, agent)
+        return call.reply({"Id": new_id, "Warnings": []}, status=201)
+
+    async def _skip(self, step: ComposeStep, real: Handler, call: EngineCall) -> web.StreamResponse:
+        if self.updates.skip_call(step, call.subject, _read_agent(call), call.text("name")):
+            return call.empty()
+        return await real(call)
+
+    async def _start(self, real: Handler, call: EngineCall) -> web.StreamResponse:
+        if await self.updates.start(call.subject, _read_agent(call)):
+            return call.empty()
+        return await real(call)
+
+    async def _list(self, real: Handler, call: EngineCall) -> web.StreamResponse:
+        project = _read_starting_project(call)
+        successors = self.updates.list_successors(project, _read_agent(call)) if project else {}
+        if not successors:
+            return await real(call)
+        rows = await self.lister.rows(call.filters(), everything=True)
+        shown = [_show_successor(row, successors.get(row.container.id)) for row in rows]
+        return call.reply(list(map(summarise_row, shown)))
+
+
+async def _pass_on(real: Handler, call: EngineCall) -> web.StreamResponse:
+    return await real(call)
+
+
+def _read_agent(call: EngineCall) -> str:
+    return call.request.headers.get("User-Agent", "")
+
+
+def _read_starting_project(call: EngineCall) -> str:
+    """Return the project if this is the list from which Compose starts containers, else ""."""
+    filters = call.filters()
+    labels = sorted(filters.get("label"))
+    if not call.flag("all") or len(filters.values) != 1 or len(labels) != 2:
+        return ""
+    if labels[0] != _STARTS_FILTER or not labels[1].startswith(_PROJECT_FILTER):
+        return ""
+    return labels[1].removeprefix(_PROJECT_FILTER)
+
+
+def _show_successor(row: ContainerRow, new: Container | None) -> ContainerRow:
+    if new is None:
+        return row
+    named = replace(new, name=row.container.name)
+    return ContainerRow(container=named, image=new.image_name, names=row.names, status="Created")

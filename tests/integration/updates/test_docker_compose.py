@@ -1,0 +1,179 @@
+"""Rolling updates under the real Docker Compose, for services with the label."""
+
+import json
+import os
+import subprocess
+from contextlib import closing, contextmanager
+
+import pytest
+
+from bench.reliability.outcome import Outcome, run_clients
+from bench.reliability.updates import connect, fetch
+from integration.harness import ROOT, SAMPAN, eventually, read_page
+from programs import CONDA
+from unit.hub.servers import find_free_port
+
+COMPOSE_2 = ROOT / ".cache/tools/docker-compose"
+COMPOSE_5 = CONDA / "docker-compose"
+BOTH = [COMPOSE_2, *filter(os.path.exists, [COMPOSE_5])]  # only conda-forge has Compose 5
+ROLLING = {"org.sampan.update.order": "rolling", "org.sampan.update.monitor": "300ms"}
+SERVE = """
+echo $$VERSION >/data/last
+[ $$VERSION = bad ] && echo no database && exit 3
+cp /run/secrets/version /tmp/index.html && exec httpd -f -h /tmp
+"""
+MIGRATE = "sleep 1; [ $$VERSION != unmigrated ]"
+
+
+class Shop:
+    """`web` answers with its secret, which is the version; it waits for `migrate`."""
+
+    def __init__(self, engine, folder):
+        self.engine = engine
+        self.file = folder / "compose.yaml"
+        self.port = find_free_port()
+        self.define()
+
+    def define(self, others=(), **keys):
+        common = {"image": "busybox", "environment": ["VERSION"], "stop_signal": "KILL"}
+        web = {
+            "command": ["sh", "-c", SERVE],
+            "ports": [f"127.0.0.1:{self.port}:80"],
+            "secrets": ["version"],
+            "labels": ROLLING,
+            "tmpfs": [] if "volumes" in keys else ["/data"],
+            "depends_on": {"migrate": {"condition": "service_completed_successfully"}},
+        }
+        services = {"web": web | keys, "migrate": {"command": ["sh", "-c", MIGRATE]}}
+        services.update(others)
+        project = {
+            "name": "shop",
+            "services": {name: common | service for name, service in services.items()},
+            "secrets": {"version": {"environment": "VERSION"}},
+            "volumes": {"data": {}},
+        }
+        self.file.write_text(json.dumps(project))
+
+    def run(self, program, version, *words, status=0):
+        """Run a Compose program, and return all that it printed."""
+        command = [program, "compose"] if program == SAMPAN else [program]
+        done = subprocess.run(
+            [*command, "-f", self.file, *words],
+            env=os.environ | {"DOCKER_HOST": self.engine.host, "VERSION": version},
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+            text=True,
+            timeout=120,
+            check=False,
+        )
+        assert done.returncode == status, done.stdout
+        return done.stdout
+
+    def ask(self):
+        return read_page(f"127.0.0.1:{self.port}")
+
+    def find_successor(self):
+        """Return the id of the hidden container that waits to replace `web`."""
+        return self.engine.inspect(f"{self.engine.inspect('shop-web-1')['Id'][:12]}_shop-web-1")[
+            "Id"
+        ]
+
+    def await_removal(self, container):
+        eventually(lambda: self.engine.request("GET", f"/containers/{container}/json")[0] == 404)
+
+    @contextmanager
+    def losing_no_request(self):
+        def visit(_chance, _number):
+            with closing(connect(self.port)) as connection:
+                fetch(connection)
+            over.wait(0.02)
+
+        outcome = Outcome()
+        self.ask()
+        with run_clients([], outcome) as over, run_clients([visit], outcome):
+            yield
+        assert outcome.faults == []
+
+
+@pytest.fixture
+def shop(file_engine, tmp_path):
+    found = Shop(file_engine, tmp_path)
+    yield found
+    found.run(SAMPAN, "", "down", "-v", "--remove-orphans")
+
+
+@pytest.mark.parametrize("compose", BOTH, ids=lambda path: path.parent.name)
+def test_up_loses_no_request_and_undoes_a_bad_release(shop, compose):
+    shop.define({"worker": {"command": "sleep 300", "labels": ROLLING}})
+    shop.run(compose, "1", "up", "-d")
+    with shop.losing_no_request():
+        shop.run(compose, "2", "up", "-d", "--wait")
+        assert shop.ask() == "2"
+        changes = shop.engine.call("GET", "/sampan/projects/shop/history")
+        assert [len(change["Replaced"]) for change in changes] == [2]
+
+        said = shop.run(compose, "bad", "up", "-d", "web", status=1)
+        assert "was undone" in said
+        assert "no database" in said
+        assert shop.ask() == "2"
+        shop.run(SAMPAN, "", "rollback")
+        assert shop.ask() == "1"
+
+
+@pytest.mark.parametrize("compose", BOTH, ids=lambda path: path.parent.name)
+def test_after_a_failed_migration_the_old_version_serves_and_each_command_is_real(shop, compose):
+    shop.run(compose, "1", "up", "-d")
+    first = shop.engine.inspect("shop-web-1")["Id"]
+    with shop.losing_no_request():
+        shop.run(compose, "unmigrated", "up", "-d", status=1)
+        assert shop.run(compose, "1", "ps", "-q", "web").split() == [first]
+        shop.run(compose, "1", "up", "-d")  # must not start the abandoned release
+        assert shop.engine.inspect("shop-web-1")["Id"] == first
+        shop.run(compose, "2", "up", "-d")
+        assert shop.ask() == "2"
+    shop.run(compose, "unmigrated", "up", "-d", status=1)
+    successor = shop.find_successor()
+    shop.run(compose, "2", "down")
+    shop.await_removal(successor)
+    assert shop.engine.call("GET", "/containers/json?all=1") == []
+
+
+def test_a_release_that_spoils_its_volume_is_undone_with_the_data(shop):
+    shop.define(volumes=["data:/data"])
+    shop.run(COMPOSE_2, "1", "up", "-d")
+    shop.ask()
+    assert "shop_data was set back" in shop.run(COMPOSE_2, "bad", "up", "-d", status=1)
+    assert shop.ask() == "1"
+    assert "replaced-" in shop.engine.sampan("volume", "snapshot", "--list", "shop_data").stdout
+
+
+def test_the_next_daemon_undoes_an_update_that_waits(shop):
+    shop.run(COMPOSE_2, "1", "up", "-d")
+    shop.run(COMPOSE_2, "2", "create")
+    successor = shop.find_successor()
+    with shop.losing_no_request():
+        shop.engine.restart()
+        shop.await_removal(successor)
+    assert shop.ask() == "1"
+
+
+@pytest.mark.parametrize(
+    "changes",
+    [
+        {"labels": {}},
+        {"labels": {"org.sampan.update.order": "stop-first"}},
+        {"others": {"side": {"command": "sleep 300", "network_mode": "service:web"}}},
+    ],
+)
+def test_without_the_label_or_with_an_obstacle_compose_recreates_as_ever(shop, changes):
+    shop.define(depends_on={}, **changes)
+    shop.run(COMPOSE_2, "1", "up", "-d")
+    said = shop.run(COMPOSE_2, "2", "create")
+    assert shop.engine.read_state("shop-web-1")["Status"] == "created"
+    assert ("without a rolling update" in said) == ("others" in changes)
+
+
+def test_the_label_counts_for_sampan_compose_too(shop):
+    shop.run(SAMPAN, "1", "up", "-d")
+    with shop.losing_no_request():
+        assert "Replaced" in shop.run(SAMPAN, "2", "up", "-d")
