@@ -41,6 +41,14 @@ def test_a_request_without_an_answer_is_not_repeated(either):
     assert count_received(either)["GET /drop 0"] == before + 1
 
 
+def test_the_kernel_soon_forgets_the_connection_of_a_request(server):
+    run_site(server, "site", NAME)
+    server.await_page(NAME, "site")
+    eventually(lambda: "dport=920 " not in server.shell("cat /proc/net/nf_conntrack"), 20)
+    server.remove_containers()
+    eventually(lambda: "domains" not in server.shell("nft list tables"))
+
+
 def test_no_request_is_lost_in_scaling_stops_restarts_and_updates(either):
     release(either, "one")
     either.await_page(NAME, "one")

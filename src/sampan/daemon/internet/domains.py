@@ -13,6 +13,7 @@ from sampan.engine.findings import ProblemFinding, ProblemWatch
 from sampan.errors import InvalidArgument
 from sampan.lib.domain_names import parse_domains
 from sampan.lib.labels import DOMAIN, DOMAIN_LOGIN, read_labels
+from sampan.linux.privileges import read_privileges
 from sampan.server.routes import EngineRoute, answer
 
 if TYPE_CHECKING:
@@ -94,8 +95,11 @@ class DomainWiring:
             from sampan.engine.domains.dispatch import Dispatch
             from sampan.engine.domains.proxy import DomainProxy
             from sampan.engine.domains.service import Domains
+            from sampan.engine.domains.tracking import BriefTracking
 
-            proxy = DomainProxy(self._folder)
+            writes_rules = self._core.config.iptables and not read_privileges().is_rootless
+            table = f"{self._core.instance.table}-domains" if writes_rules else ""
+            proxy = DomainProxy(self._folder, BriefTracking(table))
             shared = self._core.shared
             dispatch = Dispatch(**shared, folder=proxy.caddy.folder)
             self._domains = Domains(

@@ -36,6 +36,7 @@ from sampan.engine.domains.own_files import OwnFiles, UnusableSnippet
 from sampan.engine.domains.routes import group_by_name, list_routes
 from sampan.engine.domains.settings import DomainSettings
 from sampan.engine.domains.sites import DomainSite, Holders, SiteFiles, Sites, plan_sites
+from sampan.engine.domains.tracking import BriefTracking
 from sampan.errors import Conflict, InvalidArgument, NotFound
 from sampan.lib.atomicfile import write_atomic
 from sampan.lib.domain_names import is_decodable
@@ -75,7 +76,8 @@ class _Round(Struct, frozen=True):
 class DomainProxy:
     """`sites` are the wanted ones, `strays` the files that belong to none, and `pid` is Caddy's."""
 
-    def __init__(self, folder: Path) -> None:
+    def __init__(self, folder: Path, tracking: BriefTracking) -> None:
+        self._tracking = tracking
         self.caddy = Caddy(folder / "caddy")
         self._file = folder / "served.json"
         self._served = _Served()
@@ -123,6 +125,7 @@ class DomainProxy:
         except CaddyRefused as error:
             self._find_culprits(replace(this, is_thorough=True), error)
             self._serve(this, force=force)
+        self._tracking.switch(is_on=True)
         in_use = [site.files for site in self.sites.values() if site.files]
         own.drop_copies({root, *(files.certificate for files in in_use)})
         mentions = [settings.acme_root, *(files.snippet for files in in_use)]
@@ -142,6 +145,7 @@ class DomainProxy:
 
     def stop(self) -> None:
         self.caddy.stop()
+        self._tracking.switch(is_on=False)
         self.pid = 0
 
     def _serve(self, this: _Round, *, force: bool) -> None:

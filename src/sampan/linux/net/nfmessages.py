@@ -36,6 +36,7 @@ NEW_CHAIN, GET_CHAIN, DELETE_CHAIN = 3, 4, 5
 NEW_RULE, GET_RULE, DELETE_RULE = 6, 7, 8
 NEW_SET = 9
 NEW_ELEMENTS, DELETE_ELEMENTS = 12, 14
+NEW_OBJECT = 18
 APPEND = 0x800  # NLM_F_APPEND
 FAMILIES = {"inet": 1, "ip": 2, "arp": 3, "netdev": 5, "bridge": 7, "ip6": 10}  # NFPROTO_*
 GENERAL_BYTES = 4  # struct nfgenmsg

@@ -37,6 +37,7 @@ _KEPT = {
     nf.NEW_SET: {1, 2, 3, 4, 5, 6, 7, 8, 9, 11, 12, 13, 15, 17, 18},
     nf.NEW_ELEMENTS: {1, 2, 3},
     nf.DELETE_ELEMENTS: {1, 2, 3},
+    nf.NEW_OBJECT: {1, 2, 3, 4},  # table, name, type, data
 }
 _SET_ID = 10
 

@@ -1,0 +1,48 @@
+"""Let the kernel forget Caddy's connections to the slots one second after their end.
+
+Each request has a connection of its own, which connection tracking would remember for two minutes:
+that fills a small machine's table. The rule has a table of its own, since a kernel may lack such
+time-outs, and it neither opens nor closes anything. All methods block.
+"""
+
+import logging
+
+from sampan.engine.domains.targets import SLOTS
+from sampan.errors import SampanError
+from sampan.lib.log import fields
+from sampan.linux.net.nftwin import NftTwin
+from sampan.network.ports.ruleset import IPV4, render_removal
+
+log = logging.getLogger(__name__)
+
+# The chain stands between the tracking of a new connection and its translation.
+_TABLE = """table ip {table} {{
+  ct timeout brief {{ protocol tcp; l3proto ip; policy = {{ time_wait: 1, close: 1 }}; }}
+  chain output {{
+    type filter hook output priority -150; policy accept;
+    ip daddr 127.128.0.0/9 tcp dport {first}-{last} ct timeout set "brief"
+  }}
+}}
+"""
+
+
+class BriefTracking:
+    """`table` is the name of the nftables table; "" for an engine that writes no rules."""
+
+    def __init__(self, table: str) -> None:
+        self._table = table
+        self._is_on: bool | None = None  # None: an earlier daemon may have left the table
+
+    def switch(self, *, is_on: bool) -> None:
+        """Add or remove the table, unless that was the last change. A failure is only logged."""
+        if not self._table or is_on == self._is_on:
+            return
+        self._is_on = is_on
+        commands = render_removal(IPV4, self._table)
+        if is_on:
+            commands += _TABLE.format(table=self._table, first=SLOTS[0], last=SLOTS[-1])
+        try:
+            with NftTwin() as nft:
+                nft.run(commands)
+        except (SampanError, OSError) as error:
+            log.info(fields("domains.tracking_not_shortened", why=error))
