@@ -70,9 +70,9 @@ def start_shop(engine, registry, folder):
     engine.sampan(*write_project(folder, services), "up", "-d")
 
 
-def run_lone(engine, name, image, monitor="300ms"):
+def run_lone(engine, name, image, *more, monitor="300ms"):
     flags = ["-l", "org.sampan.update=digest", "-l", f"org.sampan.update.monitor={monitor}"]
-    flags += ["--stop-signal", "KILL", "--network", "none"]
+    flags += ["--stop-signal", "KILL", "--network", "none", *more]
     engine.docker("run", "-d", "--name", name, *flags, image, "sh", "/main")
 
 
@@ -124,6 +124,20 @@ def test_a_container_that_is_paused_in_its_update_holds_up_no_other(engine, regi
     engine.docker("pause", "slow")
     registry.release("other:latest", "two")
     eventually(lambda: read_word(engine, "other") == "two")
+
+
+def test_a_rollback_with_data_after_a_plain_one_stays_with_the_old_version(engine, registry):
+    run_lone(engine, "app", registry.release("app:latest", "one"), "-v", "/data")
+    registry.release("app:latest", "two", "touch /data/migrated; exec sleep 600")
+    eventually(lambda: read_word(engine, "app") == "two")
+    eventually(lambda: list_updates(engine)["app"]["Status"] == "up to date")
+    engine.sampan("updates", "rollback", "app")
+    assert engine.docker("exec", "app", "ls", "/data").stdout == "migrated\n"
+    for _ in range(2):
+        engine.sampan("updates", "rollback", "--with-data", "app")
+        assert read_word(engine, "app") == "one"
+        assert engine.docker("exec", "app", "ls", "/data").stdout == ""
+    assert list_updates(engine)["app"]["Status"].endswith("it was rolled back")
 
 
 def test_the_way_back_and_the_bans_follow_a_rename(engine, registry):

@@ -1,5 +1,6 @@
 """`sampan updates rollback`: undo the last update of a container outside of projects."""
 
+from collections.abc import Sequence
 from contextlib import suppress
 
 from sampan.engine.auto_updates.project import get_service
@@ -27,22 +28,25 @@ class LoneRollback(ContainerVerb, kw_only=True):
     async def roll_back(self, text: str, *, with_data: bool) -> Container:
         """Return a container to its former version, and return the one that runs then.
 
-        `with_data` first returns its data to that update's snapshots. After a failed update the
-        former version still runs, so only the data go back.
+        `with_data` first returns its data to that update's snapshots. After a failed update, or
+        after its rollback, the former version runs already, so only the data go back.
         """
         present = self.registry.get(text)
         key = present.history_key
         if service := get_service(present):
             hint = f"sampan compose -p {key} rollback"
             raise Conflict(f"{present.name} is the service {service} of a project", hint=hint)
-        change = self._find_change(key, with_data=with_data)
-        if change is None:
+        changes = self._list_undoable(key, with_data=with_data)
+        if not changes:
             raise NoUpdateOnRecord(present)
+        undone = _find_undone(changes) if with_data else None
+        change = undone or changes[-1]
+        is_replaced = bool(change.Replaced) and not undone
         if with_data:
-            replaced = [str(present.id)] if change.Replaced else []
+            replaced = [str(present.id)] if is_replaced else []
             asked = DataRollbackRequest(Changes={present.id: change.Number}, Replaced=replaced)
             await self.data.roll_back(key, asked)
-        if not change.Replaced:
+        if not is_replaced:
             return present
         former = change.Replaced[0]
         await self.replacer.histories.note_change(key, "rollback", [present.id])
@@ -52,9 +56,21 @@ class LoneRollback(ContainerVerb, kw_only=True):
             await self.replacer.starter.start(heir.id)
         return heir
 
-    def _find_change(self, key: str, *, with_data: bool) -> ProjectChange | None:
-        """Return the last change that has left something to undo."""
-        for change in reversed(self.replacer.histories.list_changes(key, failed=with_data)):
-            if change.Replaced or any(failure.LeftTraces for failure in change.Failed):
-                return change
-        return None
+    def _list_undoable(self, key: str, *, with_data: bool) -> list[ProjectChange]:
+        """Return the changes that have left something to undo, oldest first."""
+        return [
+            change
+            for change in self.replacer.histories.list_changes(key, failed=with_data)
+            if change.Replaced or any(failure.LeftTraces for failure in change.Failed)
+        ]
+
+
+def _find_undone(changes: Sequence[ProjectChange]) -> ProjectChange | None:
+    """Return the update that the last rollback has undone; a second rollback undoes the first."""
+    is_undone = False
+    for change in reversed(changes):
+        if change.Command == "rollback" and change.Replaced:
+            is_undone = not is_undone
+        elif change.Replaced or not is_undone:
+            return change if is_undone else None
+    return None
