@@ -58,6 +58,7 @@ _GUARDS = {
     DOMAIN_LOGIN: ("sampandomainlogin", ("login", "auth", "passw")),
 }
 _VALUE_IN_KEY = compile_late(r"(?s)(\w[._-][\w.-]*\w)[:=\s].*")
+_OUR_NAME = compile_late(r"(?i)org[._-]?sampan[\w.-]{1,40}")
 _SYNONYMS = {
     **dict.fromkeys(("yes", "on", "1", "enabled"), "true"),
     **dict.fromkeys(("no", "off", "0", "disabled"), "false"),
@@ -245,6 +246,29 @@ def find_guard(key: str) -> str:
             if is_named or is_slip:
                 return guard
     return ""
+
+
+def find_stray_guard(
+    guard: str,
+    labels: Mapping[str, str] | None,
+    env: Iterable[str] | None,
+    annotations: Iterable[str] | None = None,
+) -> str:
+    """Return where a guard's label has ended up instead, as by a forgotten dash in YAML; else "".
+
+    The answer quotes no value.
+    """
+    for key, text in (labels or {}).items():
+        if not key.startswith(COMPOSE) and not find_guard(key):
+            names = _OUR_NAME.findall(f"{key} {text}")
+            if guard in map(find_guard, names):
+                return f'the label "{_cut_value(key)}"'
+    for entry in env or ():
+        key, _, text = entry.partition("=")
+        is_label = _OUR_NAME.match(key) or text in KNOWN[guard].words  # SAMPAN_SOCKET may be a path
+        if is_label and find_guard(key) == guard:
+            return "the environment"
+    return "the annotations" if guard in map(find_guard, annotations or ()) else ""
 
 
 def _cut_value(key: str) -> str:

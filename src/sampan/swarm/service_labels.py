@@ -213,6 +213,10 @@ def _list_socket_gaps(spec: ServiceSpec) -> list[str]:
     sources = [normpath(mount.Source) for mount in container.Mounts or ()]
     if table.SOCKET in read_labels(container.Labels) and any(map(_PROCESSES.fullmatch, sources)):
         gaps.append(f"label {table.SOCKET} can't restrict a container that mounts /proc")
+    if table.SOCKET not in read_labels(container.Labels) and "sock" in " ".join(sources):
+        labels = {**(spec.Labels or {}), **(container.Labels or {})}
+        if stray := table.find_stray_guard(table.SOCKET, labels, container.Env):
+            gaps.append(f"label {table.SOCKET} restricts nothing inside {stray}")
     return gaps
 
 

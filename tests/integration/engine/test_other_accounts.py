@@ -1,5 +1,6 @@
 """What other accounts of the host get from the engine's and the hub's folders, tried as them."""
 
+import os
 import shutil
 import subprocess
 import tempfile
@@ -62,7 +63,10 @@ def test_roots_that_were_there_before_are_closed_at_each_start(foreign):
             (root / name).parent.mkdir(mode=0o755)
             (root / name).write_text("somebody else's")
 
+    (roots[0] / "domains").mkdir(mode=0o755)  # empty, and perhaps somebody else's
+
     def check_closed():
+        assert (roots[0] / "domains").stat().st_mode & 0o777 == 0o755
         assert [list_readable(root) for root in roots] == [foreign, foreign]
         identifier = engine.inspect("db")["Id"]
         for name in (f"rootfs/{identifier}/file", f"shm/{identifier}/file"):
@@ -78,6 +82,7 @@ def test_roots_that_were_there_before_are_closed_at_each_start(foreign):
         engine.stop()
         open_widely(roots[0])
         open_widely(roots[1])
+        os.chown(roots[0] / "volumes", NOBODY, NOBODY)
         if not foreign:
             roots[1].chmod(0o710)  # as earlier versions left it
         engine.start()

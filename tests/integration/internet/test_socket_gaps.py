@@ -33,6 +33,7 @@ OLD = {
     "monitor": ((*MOUNT, *LABEL, *PROC), "discover"),
     "heir": (("--volumes-from", "monitor"), "full"),
     "colon": ((*MOUNT, *COLON), "full"),
+    "stray": ((*MOUNT, "-e", LABEL[1]), "full"),
     "slip": ((*MOUNT, "-l", "org.sampan_socket=discover"), "full"),
 }
 
@@ -57,6 +58,8 @@ def list_problems(server):
 def server():
     """An engine that was upgraded while containers with gaps ran."""
     made = Server()
+    made.socket = made.home / "api"  # the name of an engine's socket may be any
+    made.host = f"unix://{made.socket}"
     today = made.command
     made.command = (str(find_program("42acd119")),)
     with made.running():
@@ -91,6 +94,9 @@ def create_service(server, name, *flags, check=False):
         ((*MOUNT, *LABEL, "--device-cgroup-rule", "b *:* rwm"), "the rule for devices"),
         (("--volumes-from", "proxy:ro"), "add the label org.sampan.socket=discover"),
         ((*MOUNT, "--pid", "container:proxy"), "the restricted container proxy reaches"),
+        ((*MOUNT, "-l", f"a=true,{LABEL[1]}"), 'inside the label "a"'),
+        ((*MOUNT, "-e", LABEL[1]), "inside the environment"),
+        ((*MOUNT, "--annotation", LABEL[1]), "inside the annotations"),
         ((*MOUNT, *COLON), "write org.sampan.socket=LEVEL"),
         ((*MOUNT, "-l", "org.sampan-socket=watch"), "write org.sampan.socket=LEVEL"),
     ],
@@ -108,6 +114,8 @@ def test_what_leaves_no_way_round_is_accepted(server):
     assert read_level(find_inside(server, "companion")) == "discover"
     server.run_script("true", "--volumes-from", "proxy", "-v", f"{PLACE}:/asked.sock")
     server.run_script("true", *MOUNT, *LABEL, "--device", "/dev/null:/dev/gpu")
+    server.run_script("true", *MOUNT, "-e", "SAMPAN_SOCKET=/run/x", "-l", "at=/run/sampan.sock")
+    server.run_script("true", "-e", LABEL[1])
     server.run_script("true", "--pid", "container:proxy")
 
 
@@ -122,7 +130,12 @@ def test_a_link_to_proc_that_comes_later_keeps_the_container_from_starting(serve
 @pytest.mark.parametrize("client", ["sampan", "docker"])
 @pytest.mark.parametrize(
     "guard",
-    [UNDER_DEPLOY, "x-sampan: {socket: discover}", 'labels: ["org.sampan.socket: discover"]'],
+    [
+        UNDER_DEPLOY,
+        "labels:\n      - traefik.enable=true\n        org.sampan.socket=discover",
+        "x-sampan: {socket: discover}",
+        'labels: ["org.sampan.socket: discover"]',
+    ],
 )
 def test_a_guard_that_is_miswritten_in_a_compose_file_is_refused(server, client, guard):
     for project in ("new", "plain"):
@@ -137,7 +150,8 @@ def test_jobs_and_services_are_refused_when_they_are_made(server):
         done = server.sampan("job", "create", *flags, "new", BUSYBOX, check=False)
         assert "org.sampan.socket" in done.stderr
     proc = ("--container-label", LABEL[1], "--mount", "type=bind,src=/proc,dst=/host/proc")
-    for flags in (COLON, ("--container-label", COLON[1]), proc):
+    stray = ("-e", LABEL[1], "--mount", f"type=bind,src={PLACE},dst={PLACE}")
+    for flags in (COLON, ("--container-label", COLON[1]), proc, stray):
         assert "org.sampan.socket" in create_service(server, "new", *flags).stderr
 
 

@@ -71,7 +71,7 @@ def mark_misplaced_guard(project: Project, service: ComposeService) -> dict[str,
     if SOCKET in own:
         return {}
     place = find_misplaced_guard(SOCKET, keys, service.extensions)
-    if not place and any(volume.source.endswith(".sock") for volume in service.volumes):
+    if not place and any("sock" in volume.source for volume in service.volumes):
         place = find_misplaced_guard(SOCKET, (), project.extensions)
     return {MISPLACED: place} if place else {}
 

@@ -27,7 +27,14 @@ from sampan.engine.sockets import gaps
 from sampan.engine.sockets.gaps import GapQuestion, GapRefused, SocketGap
 from sampan.engine.sockets.reach import select_sockets
 from sampan.lib.ids import short
-from sampan.lib.labels import COMPOSE, MISPLACED, SOCKET, list_near_guards, read_labels
+from sampan.lib.labels import (
+    COMPOSE,
+    MISPLACED,
+    SOCKET,
+    find_stray_guard,
+    list_near_guards,
+    read_labels,
+)
 from sampan.wire.containers import ContainerConfig, CreateRequest, HostSettings
 from sampan.wire.recorder.commands import join_command
 
@@ -50,7 +57,12 @@ class SocketExcuses(ContainerVerb, kw_only=True):
         self, container: Container, plans: Sequence[MountPlan], *, is_restored: bool
     ) -> tuple[Container, list[str]]:
         """Return a new container's record, and a warning for each gap. Raises GapRefused."""
-        found = await self._find_all(container, plans)
+        found = await self._find_own(container, plans)
+        try:
+            found += await self._find_in_files(container, plans)
+        except TimeoutError:
+            if not found:
+                return container, []  # it stays unchecked, so `survey` looks again
         if not found:
             return replace(container, is_socket_checked=True), []
         if not (is_restored or container.kind in {TASK, JOB_RUN}):
@@ -66,7 +78,7 @@ class SocketExcuses(ContainerVerb, kw_only=True):
         """Raise GapRefused if the containers of this request would have a gap."""
         host = request.HostConfig
         plans = plan_mounts(request, host, self._list_mounts)
-        if found := await self._find(request.Labels or {}, host, plans):
+        if found := await self._find(request.Labels or {}, request.Env, host, plans):
             raise GapRefused(found[0])
 
     async def check_start(self, container: Container, points: Sequence[MountPoint]) -> None:
@@ -86,7 +98,9 @@ class SocketExcuses(ContainerVerb, kw_only=True):
         for container in self.registry.list():
             if not container.is_socket_checked and short(container.id) not in self._known:
                 plans = list(map(MountPlan, container.mounts))
-                self._remember(container, await self._find_all(container, plans))
+                with suppress(TimeoutError):  # the next survey tries again
+                    found = await self._find_own(container, plans)
+                    self._remember(container, found + await self._find_in_files(container, plans))
 
     async def list_findings(self) -> list[ProblemFinding]:
         """Return a problem for each service with a gap. Of tasks and runs, the newest counts."""
@@ -125,26 +139,33 @@ class SocketExcuses(ContainerVerb, kw_only=True):
             former += self._known.get(identifier, ())
         return former
 
-    async def _find_all(self, container: Container, plans: Sequence[MountPlan]) -> list[SocketGap]:
-        """Return a container's gaps, with a label that only its Compose files have."""
-        found = await self._find(container.given_labels, container.host, plans)
+    async def _find_own(self, container: Container, plans: Sequence[MountPlan]) -> list[SocketGap]:
+        env = (container.own_config or container.config).Env
+        return await self._find(container.given_labels, env, container.host, plans)
+
+    async def _find_in_files(
+        self, container: Container, plans: Sequence[MountPlan]
+    ) -> list[SocketGap]:
+        """Return a gap for a label that only the Compose files have. Raises TimeoutError."""
         labels = container.own_labels
-        binds = [plan.point for plan in plans if plan.point.source.endswith(".sock")]
+        binds = [plan.point for plan in plans if plan.point.type == "bind"]
         if SOCKET in labels or MISPLACED in labels or not (binds and _FILES_LABEL in labels):
-            return found
-        with suppress(TimeoutError):
-            files = labels[_FILES_LABEL]
-            arguments = (binds, files.split(","), labels.get(SERVICE_LABEL, ""))
-            if place := await self.workers.run_within(_FILES_S, self._read, *arguments, key=files):
-                found.append(gaps.make_place_gap(place))
-        return found
+            return []
+        files = labels[_FILES_LABEL]
+        arguments = (binds, files.split(","), labels.get(SERVICE_LABEL, ""))
+        place = await self.workers.run_within(_FILES_S, self._read, *arguments, key=files)
+        return [gaps.make_place_gap(place)] if place else []
 
     def _read(self, binds: Sequence[MountPoint], files: Sequence[str], service: str) -> str:
         """Return the label's wrong place, of which Docker's Compose tells no engine. Blocks."""
         return self.read_misplaced(files, service) if select_sockets(binds, self._sockets) else ""
 
     async def _find(
-        self, labels: Mapping[str, str], host: HostSettings, plans: Sequence[MountPlan]
+        self,
+        labels: Mapping[str, str],
+        env: Sequence[str] | None,
+        host: HostSettings,
+        plans: Sequence[MountPlan],
     ) -> list[SocketGap]:
         names = [text.partition(":")[0] for text in host.VolumesFrom or ()]
         volumes_from = [other for other in map(self.registry.find, names) if other]
@@ -153,11 +174,13 @@ class SocketExcuses(ContainerVerb, kw_only=True):
             volumes_from = [other for other in self.registry.list() if other.project == project]
         pid_owner = self.registry.find(parse_container_mode(host.PidMode) or "")
         is_meant = list_near_guards(labels) or read_labels(labels).keys() & {SOCKET, MISPLACED}
-        if not (is_meant or volumes_from or pid_owner):
+        stray = find_stray_guard(SOCKET, labels, env, host.Annotations)
+        if not (is_meant or stray or volumes_from or pid_owner):
             return []
         own_plans = plan_mounts(ContainerConfig(), replace(host, VolumesFrom=None), lambda _: ())
         question = GapQuestion(
             labels=labels,
+            stray=stray,
             host=host,
             plans=plans,
             own_destinations=frozenset(plan.point.destination for plan in own_plans),

@@ -21,6 +21,7 @@ from sampan.wire.containers import HostSettings
 
 SPELLING = "spelling"
 PLACE = "place"
+STRAY = "stray"
 PROC = "proc"
 KERNEL = "kernel"
 VOLUMES_FROM = "volumes-from"
@@ -44,6 +45,7 @@ class GapQuestion(Struct, frozen=True, kw_only=True):
     """A container's own labels and mounts, and the containers with which it shares something."""
 
     labels: Mapping[str, str]
+    stray: str  # where the label stands instead, if anywhere
     host: HostSettings
     plans: Sequence[MountPlan]
     own_destinations: frozenset[str]  # of the mounts that it didn't inherit
@@ -84,6 +86,9 @@ def find_gaps(question: GapQuestion, sockets: Sequence[Path], exec_root: Path) -
         return gaps
     if MISPLACED in labels:
         gaps.append(make_place_gap(labels[MISPLACED]))
+    if question.stray and select_sockets([plan.point for plan in question.plans], sockets):
+        text = f"label {SOCKET} restricts nothing inside {question.stray}"
+        gaps.append(SocketGap(STRAY, text, "make it a label of its own"))
     return [
         *gaps,
         *_find_inherited_socket(question, sockets),

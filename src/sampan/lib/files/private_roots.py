@@ -29,7 +29,7 @@ class RootLayout(Struct, frozen=True, kw_only=True):
     files: tuple[str, ...] = ()
     patterns: tuple[str, ...] = ()
     # Folders that only some installations have, and whose names others use too: each is ours if
-    # it is empty, or holds a name that matches.
+    # it holds a name that matches.
     marked: Mapping[str, tuple[str, ...]] = {}
     public: tuple[str, ...] = ()  # ours, with modes of their own
 
@@ -37,20 +37,20 @@ class RootLayout(Struct, frozen=True, kw_only=True):
 class StaysOpen(Denied):
     def __init__(self, path: Path) -> None:
         super().__init__(
-            f"other accounts can use {path}, and its mode can't be changed",
-            hint=f"chmod o-rwx {path}, or use a file system that keeps modes",
+            f"other accounts can use {path}, and its mode or owner can't be changed",
+            hint=f"chmod o-rwx {path}, or use a file system that keeps modes and owners",
         )
 
 
 def close_root(root: Path, layout: RootLayout, *, owner: int = -1) -> None:
     """Create the root if need be, and close our part of it. Blocks. Raises StaysOpen and OSError.
 
-    A root that holds nothing else is given to the account `owner`.
+    Our entries, and a root that holds nothing else, are given to the account `owner`.
     """
     root.mkdir(parents=True, exist_ok=True, mode=layout.mode)
     entries = [path for path in root.iterdir() if path.name not in {_OF_A_NEW_DISK, *layout.public}]
     own = [path for path in entries if _is_own(path, layout)]
-    is_shared = len(own) < len(entries)
+    is_shared = any(path not in own and not _is_unused(path, layout) for path in entries)
     if not is_shared:
         with suppress(OSError):  # a network's disk may refuse: the entries count then
             os.chown(root, owner, -1)
@@ -58,7 +58,7 @@ def close_root(root: Path, layout: RootLayout, *, owner: int = -1) -> None:
             root.chmod(root.stat().st_mode & stat.S_ISGID | layout.mode)
     root_mode = root.stat().st_mode
     for path in own:
-        if not _close(path) and root_mode & stat.S_IXOTH:
+        if not _close(path, owner) and root_mode & stat.S_IXOTH:
             raise StaysOpen(path)
     if root_mode & _PASSAGE:
         _create_closed(root, layout)
@@ -66,25 +66,34 @@ def close_root(root: Path, layout: RootLayout, *, owner: int = -1) -> None:
 
 def _is_own(path: Path, layout: RootLayout) -> bool:
     if path.name in layout.marked:
-        is_empty = path.is_dir() and not any(path.glob("*"))
-        return is_empty or any(any(path.glob(name)) for name in layout.marked[path.name])
+        return any(any(path.glob(name)) for name in layout.marked[path.name])
     names = (*layout.folders, *layout.files, *layout.patterns)
     return any(fnmatchcase(path.name, name) for name in names)
 
 
-def _close(path: Path) -> bool:
-    """Take all rights from group and others; return False if every account still has some.
+def _is_unused(path: Path, layout: RootLayout) -> bool:
+    """Tell whether a path is an empty folder that we may have made."""
+    is_named = path.name in layout.marked and path.is_dir()
+    return is_named and path.stat().st_uid == os.geteuid() and not any(path.glob("*"))
+
+
+def _close(path: Path, owner: int) -> bool:
+    """Leave rights only to the owner; return False if every account, or a wrong owner, has some.
 
     A link is followed only if we or root made it, as to a folder that was moved to another disk.
     """
     try:
         if path.is_symlink() and path.lstat().st_uid not in {0, os.geteuid()}:
             return False
+        if owner not in {-1, path.stat().st_uid}:
+            with suppress(OSError):
+                os.chown(path, owner, -1)
         mode = stat.S_IMODE(path.stat().st_mode)
         if mode & _OF_OTHERS:
             with suppress(OSError):  # the result is checked: some file systems ignore modes
                 path.chmod(mode & ~_OF_OTHERS)
-        return not path.stat().st_mode & stat.S_IRWXO
+        facts = path.stat()
+        return owner in {-1, facts.st_uid} and not facts.st_mode & stat.S_IRWXO
     except FileNotFoundError:  # a temporary file
         return True
 
