@@ -5,6 +5,7 @@ import json
 import pytest
 
 from integration.compose.remote import open_laptop
+from integration.harness import running_engine
 
 WEB = {"image": "busybox", "command": "sleep 300", "stop_signal": "KILL"}
 READ = "cat /etc/app.conf /site/a/page /settings /run/secrets/key"
@@ -84,6 +85,22 @@ def test_a_path_that_the_server_has_keeps_its_meaning(engine, laptop):
         (laptop.path / name).write_text("s")
     laptop.sampan("compose", "up", "-d")
     assert read(laptop) == "s11s"
+
+
+@pytest.mark.timeout(300)
+def test_a_backup_brings_the_sent_files_to_another_engine(tmp_path):
+    repository = tmp_path / "repository"
+    (tmp_path / "secret").write_text("a key of the test")
+    key = ("--key-file", tmp_path / "secret")
+    with running_engine() as first, open_laptop(first, tmp_path) as laptop:
+        laptop.environment["DOCKER_HOST"] = first.host
+        define_all(laptop)
+        laptop.sampan("compose", "up", "-d")
+        saved = first.sampan("backup", "--to", repository, "--schedule", "off", *key, timeout=200)
+        assert "isn't on this machine" in saved.stdout + saved.stderr
+    with running_engine(busybox=False) as second:
+        second.sampan("restore", "--from", repository, *key, timeout=200)
+        assert second.sampan("exec", "shop-web-1", *READ.split()).stdout == "1111"
 
 
 def test_what_is_writable_never_travels(engine, laptop):
