@@ -9,7 +9,6 @@ A place is opened once for each step, without following any link, and reached by
 a container that may write a folder above it can't lead a copy elsewhere. All functions block.
 """
 
-import errno
 import hashlib
 import os
 import shutil
@@ -48,6 +47,10 @@ class SnapshotObstacle(Struct, frozen=True):
 
     reason: str
     is_lack_of_room: bool = False
+
+
+class PlaceMoved(OSError):
+    """A path leads elsewhere than when it was mounted."""
 
 
 class LeftHalfway(OSError):
@@ -90,6 +93,11 @@ class PlaceSnapshots:
         if shutil.disk_usage(volumes).free <= 2 * size_bytes:  # the way back needs room too
             return SnapshotObstacle("the disk has no room for it", is_lack_of_room=True)
         return None
+
+    def check_unmoved(self) -> None:
+        """Raise PlaceMoved if a link has appeared in the path, and OSError if that is gone."""
+        with self._open():
+            return
 
     def is_written_since(self, moment_ns: int) -> bool:
         with self._open() as opened:
@@ -194,7 +202,7 @@ class PlaceSnapshots:
             return folder / DATA
         copy = folder / DATA / self._place.path.name
         if copy.is_symlink() or copy.is_dir():  # an entry of the folder that it once was
-            raise OSError(errno.ENOTDIR, "a file has taken a folder's place", str(self._place.path))
+            raise PlaceMoved(f"a file has taken the place of the folder {self._place.path}")
         return copy
 
     @contextmanager
@@ -204,7 +212,7 @@ class PlaceSnapshots:
         try:
             opened = Path(f"/proc/self/fd/{descriptor}")
             if opened.readlink() != self._place.path:
-                raise OSError(errno.ELOOP, "a link has taken its place", str(self._place.path))
+                raise PlaceMoved(f"a link has taken the place of {self._place.path}")
             yield opened
         finally:
             os.close(descriptor)

@@ -202,3 +202,15 @@ def test_the_trash_replaces_no_volume_under_a_writer(engine):
     engine.start_idle("agent", "-v", f"{engine.home}/data/volumes/files/_data:/d")
     refused = engine.sampan("trash", "restore", "--replace", "files", check=False)
     assert "volume files is in use by running containers: agent" in refused.stderr
+
+
+def test_a_rollback_stops_nothing_once_a_link_has_taken_a_folders_place(engine, tmp_path):
+    site = Writer(engine, tmp_path, "./data/db", update="snapshot: true")
+    site.release("2")
+    site.compose("up", "-d")
+    (tmp_path / "victim").mkdir()
+    site.data.rename(tmp_path / "data/moved")
+    site.data.symlink_to(tmp_path / "victim")
+    refused = site.compose("rollback", "--with-data", check=False)
+    assert f"a link has taken the place of {site.data}" in refused.stderr
+    assert not list((tmp_path / "victim").iterdir())

@@ -120,9 +120,9 @@ def test_a_link_in_the_place_of_a_folder_leads_no_copy_elsewhere(store, tmp_path
     link, target = (place, private) if swapped == "the place" else (place.parent, private.parent)
     link.rename(tmp_path / "gone")
     link.symlink_to(target)
-    with pytest.raises(OSError, match="a link has taken its place"):
+    with pytest.raises(OSError, match="a link has taken the place"):
         snapshots.set_back(snapshots.stored.get(NAME), KEPT)
-    with pytest.raises(OSError, match="a link has taken its place"):
+    with pytest.raises(OSError, match="a link has taken the place"):
         snapshots.finish_copy(store.make_draft(), lambda _: None)
     assert (private / "payroll").exists()
 
@@ -133,7 +133,7 @@ def test_a_file_in_the_place_of_a_folder_gets_no_links_target(folder, snapshots,
     saved = take()
     shutil.rmtree(folder)
     folder.write_text("mine")
-    with pytest.raises(OSError, match="a file has taken a folder's place"):
+    with pytest.raises(OSError, match="a file has taken the place"):
         snapshots.set_back(saved, KEPT)
     assert folder.read_text() == "mine"
 

@@ -21,6 +21,7 @@ from sampan.engine.updates.replacer import Replacer
 from sampan.engine.volume_copies import CopyState, VolumeCopier
 from sampan.errors import Conflict, NotFound, NotModified
 from sampan.lib.concurrency.points import StoppingPoint, pass_point
+from sampan.volumes.place_snapshots import PlaceMoved
 from sampan.volumes.places import DataPlace
 from sampan.volumes.snapshots import BEFORE_ROLLBACK, VolumeSnapshot, name_replaced
 from sampan.wire.replacement import DataRollbackRequest, DataRollbackResult, ProjectChange
@@ -56,6 +57,10 @@ class DataRollback(ContainerVerb, kw_only=True):
         stopped = [user.id for user in users]
         for place in chosen:
             await self.claims.check_unused([place], own=stopped, swaps=place.is_volume)
+            try:  # now, since a start after a failure would follow such a link
+                await self.workers.run(self.data.get_snapshots(place).check_unmoved)
+            except PlaceMoved as error:
+                raise Conflict(f"nothing was set back: {error}", hint="remove that link") from error
         if not asked.DryRun:
             work = self._restore(chosen, users, asked.Replaced)
             await self.background.finish(work, what=f"return the data of {project}")

@@ -106,7 +106,9 @@ class UpdateUndo(ContainerVerb, kw_only=True):
                 down = await self._bring_back(self.registry.find(new.id) or new)
         reason = reason or _INTERRUPTED
         if old := self.registry.find(new.part.other):
-            if down or is_release_bad:
+            # The problem of a service that its owner has stopped during the undo would never end.
+            is_stopped = (self.registry.find(new.id) or new).part.called_off
+            if down or (is_release_bad and not is_stopped):
                 facts = {"image": new.image_name, "image_id": new.image_id, "new": new.id}
                 facts |= {"reason": reason, "data": data.text, "down": down and "true"}
                 self.note(old, "update_failed", **facts)
