@@ -10,6 +10,7 @@ from msgspec import Struct
 
 from sampan.daemon.configuration.config import DaemonConfig
 from sampan.daemon.core import Core
+from sampan.daemon.internet.domains import make_domain_targets
 from sampan.daemon.internet.sockets import make_container_sockets
 from sampan.daemon.listeners import list_own_sockets
 from sampan.daemon.mechanisms import Mechanisms, make_name_settings
@@ -53,7 +54,6 @@ from sampan.engine.containers.views.inspect import Inspector
 from sampan.engine.containers.views.listing import Lister
 from sampan.engine.containers.views.stats import Stats
 from sampan.engine.containers.views.top import Top
-from sampan.engine.domains.targets import DomainTargets
 from sampan.engine.sockets.listening import SocketListeners
 from sampan.engine.trash.keeper import TrashKeeper
 from sampan.errors import InvalidArgument
@@ -208,7 +208,7 @@ class ContainerWiring:
             images=core.storage.images,
             pull=pull,
         )
-        return self.kept_tags, self.sockets, DomainTargets(**self._shared)
+        return self.kept_tags, self.sockets, make_domain_targets(core)
 
     def _make_resources(self) -> None:
         """Make the providers of a container's mounts, network and files."""

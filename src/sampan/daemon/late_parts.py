@@ -210,7 +210,8 @@ async def _start_copier(
     replacer = containers.replacer
     changed = replacer.undoer.changed_data
     core.background.spawn(changed.keep_expiring(), what="expiry of snapshots")
-    core.events.watches.append(ProblemWatch("changed data", changed.find_problems, "were settled"))
+    mended = "no longer waits for a set-back"
+    core.events.watches.append(ProblemWatch("changed data", changed.find_problems, mended))
     rollback = DataRollback(
         **core.shared, replacer=replacer, data=replacer.watch.data, copier=copier
     )

@@ -107,6 +107,10 @@ class VolumeSnapshots:
         )
         return next(matching, None)
 
+    def was_returned_to(self, name: str) -> bool:
+        """Return whether the volume's last rollback went to this snapshot."""
+        return (self._root / BEFORE_ROLLBACK / f"for-{name}").exists()
+
     def find_users_before(self, time_s: int) -> VolumeSnapshot | None:
         """Return the last snapshot that a user has taken up to a time."""
         for snapshot in reversed(self.list_all()):
@@ -163,7 +167,7 @@ class VolumeSnapshots:
         """
         kept = self._root / BEFORE_ROLLBACK
         data = self._volume.mountpoint
-        is_repeated = (kept / f"for-{name}").exists()
+        is_repeated = self.was_returned_to(name)
         if is_repeated and sign_tree(data, _COPIED) == sign_tree(draft / DATA, _COPIED):
             self.exchange(draft)
             return

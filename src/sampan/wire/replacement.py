@@ -5,6 +5,8 @@ from enum import StrEnum
 from sampan.wire.codec import Wire
 from sampan.wire.containers import CreateRequest
 
+AUTO_UPDATE = "auto-update"  # the `Command` of an automatic update's change
+
 
 class InjectedFile(Wire, frozen=True, kw_only=True):
     """A config or secret that Compose copied into a container; `Path` is absolute."""
@@ -70,13 +72,13 @@ class DataOutcome(Wire, frozen=True, kw_only=True):
 
 
 class FailedUpdate(Wire, frozen=True, kw_only=True):
-    """An update that left the container `Id` in place; with `LeftTraces`, data may have changed.
+    """An update that left the old container in place; with `LeftTraces`, data may have changed.
 
-    With `IsProblem` the owner has to decide about these data.
+    With `IsProblem` the owner has yet to decide about these data, while the service runs `Version`.
     """
 
     Service: str
-    Id: str = ""
+    Version: str = ""
     Differences: str = ""
     Reason: str
     LeftTraces: bool = True

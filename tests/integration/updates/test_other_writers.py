@@ -81,7 +81,8 @@ def test_a_bind_mount_keeps_the_hosts_writes_until_the_printed_command(engine, t
     with (site.data / "download").open("w"):
         assert "writes to a file in" in run_printed_command(engine, said).stderr
     eventually(lambda: engine.read_state("site-web-1")["Running"])
-    assert run_printed_command(engine, said).returncode == 0
+    returned = run_printed_command(engine, said)
+    assert (returned.returncode, "restore site_data" in returned.stdout) == (0, False), said
     assert "crash" not in site.read_runs()
     assert (database / "row").exists()
     assert DATA not in list_problems(engine)
@@ -155,6 +156,7 @@ def test_undo_brings_back_no_half_of_an_update(engine, tmp_path):
         eventually(lambda: "2" in site.read_runs())
         engine.docker("rm", "-fv", "site-web-1")
         assert client.wait(60) == 1
+    assert "_site-web-1" not in engine.sampan("trash", "ls").stdout
     engine.sampan("undo")
     assert site.count_containers() == 1
     engine.docker("restart", "site-web-1")
@@ -214,3 +216,37 @@ def test_a_rollback_stops_nothing_once_a_link_has_taken_a_folders_place(engine, 
     refused = site.compose("rollback", "--with-data", check=False)
     assert f"a link has taken the place of {site.data}" in refused.stderr
     assert not list((tmp_path / "victim").iterdir())
+
+
+def test_the_damage_of_two_bad_releases_outlasts_down_and_goes_with_one_command(engine, tmp_path):
+    site = Writer(engine, tmp_path, "./share")
+    engine.sampan("tag", "app", "app:first")
+    site.fail()
+    (site.data / "crash-3").touch()
+    site.release("3")
+    said = site.compose("up", "-d", check=False).stderr
+    site.compose("down")
+    assert DATA not in list_problems(engine)
+    engine.sampan("tag", "app:first", "app")
+    site.compose("up", "-d")
+    assert DATA in list_problems(engine)
+    assert run_printed_command(engine, said).returncode == 0
+    assert site.read_runs() == ["1", "end", "1"]
+    assert DATA not in list_problems(engine)
+    assert "were set back already" in run_printed_command(engine, said).stderr
+
+
+@pytest.mark.parametrize("setting", ["auto", "true"])
+def test_a_failure_after_a_migration_says_that_this_is_not_undone(engine, tmp_path, setting):
+    more = """depends_on: {migrate: {condition: service_completed_successfully}}
+  migrate: {image: app, command: [sh, -c, 'echo $$VERSION >>/d/schema'], volumes: ['data:/d']}"""
+    site = Writer(engine, tmp_path, update=f"snapshot: {setting}", more=more)
+    site.release("crash")
+    assert "but not what migrate wrote" in site.compose("--dry-run", "up", "-d", check=False).stdout
+    said = site.compose("up", "-d", check=False).stderr
+    assert "(site-migrate-1 has run before the update; only later writes went back" in said
+    assert DATA in list_problems(engine)
+    if setting == "true":
+        assert run_printed_command(engine, said).returncode == 0
+        assert "crash" not in (site.data / "schema").read_text()
+        assert DATA not in list_problems(engine)

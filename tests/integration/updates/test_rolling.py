@@ -157,7 +157,10 @@ def test_rollback_with_data_restores_the_snapshot_from_before_the_change(make_si
     site.engine.sampan("volume", "snapshot", "site_data")
     deploy("three")
     site.engine.sampan("run", "-d", "--name", "xy", "-v", "site_data:/d", "busybox", "sleep", "99")
-    assert "also used by xy" in site.compose("rollback", "--with-data", check=False).stderr
+    assert (
+        "is in use by running containers: xy"
+        in site.compose("rollback", "--with-data", check=False).stderr
+    )
     site.engine.sampan("rm", "-f", "xy")
     assert read_runs() == ["one", "two", "three"]
 

@@ -1,6 +1,7 @@
 """Ask the engine which updates of a plan have a pause, and what their failure does to the data."""
 
 from sampan.compose.api import EngineApi, Json
+from sampan.compose.apply.conditions import COMPLETED
 from sampan.compose.apply.translate import CreateInputs, make_create_body, name_image
 from sampan.compose.model.model import Project
 from sampan.compose.plan.actions import ActionKind, PlanAction, ProjectPlan
@@ -21,12 +22,14 @@ def add_forecast(
         if not (forecast and forecast["Pause"]):
             continue
         lines.append(f"pause    service   {service}: {forecast['Pause']}")
+        migrations = _list_migrations(project, plan, service)
+        limit = f", but not what {' and '.join(migrations)} wrote before" if migrations else ""
         for place in forecast["Places"]:
             name = place["Place"]
             if place["Obstacle"]:
                 unsaved.setdefault(name, {})[service] = place["Obstacle"]
             elif place["IsAutomatic"]:
-                lines.append(f"set back data      {name}: if {service} fails")
+                lines.append(f"set back data      {name}: if {service} fails{limit}")
             else:
                 lines.append(
                     f"keep     data      {name}: if {service} fails, until you set it back"
@@ -52,6 +55,13 @@ def _ask(
         image_volumes=image.volumes if image else frozenset(),
     )
     return api.forecast_update(action.container.id, make_create_body(project, service, inputs))
+
+
+def _list_migrations(project: Project, plan: ProjectPlan, service: str) -> list[str]:
+    """Return the services that the plan changes, and whose end this one waits for."""
+    changed = {action.key for action in plan.changes}
+    needs = project.services[service].depends_on
+    return [name for name in needs if needs[name].condition == COMPLETED and name in changed]
 
 
 def _advise_on_bind(path: str, service: str) -> str:

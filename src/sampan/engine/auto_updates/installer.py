@@ -14,7 +14,7 @@ from functools import partial
 from msgspec import Struct
 from msgspec.structs import replace
 
-from sampan.engine.auto_updates.mixture import AUTO_UPDATE, BegunRelease
+from sampan.engine.auto_updates.mixture import BegunRelease
 from sampan.engine.auto_updates.project import ProjectReplicas, get_service
 from sampan.engine.auto_updates.turns import UpdateTurns
 from sampan.engine.auto_updates.unfinished import UnfinishedReleases
@@ -32,6 +32,7 @@ from sampan.errors import Conflict, NotModified, SampanError
 from sampan.lib.labels import COMPOSE, UPDATE, UPDATE_SETTING
 from sampan.oci.digest import Digest
 from sampan.oci.reference import parse_reference
+from sampan.wire.replacement import AUTO_UPDATE
 
 RECONNECTED_S = 120.0  # for a container whose network's owner has just been replaced
 MIGRATED_S = 3600.0  # after which the owner is told; a migration is never killed

@@ -15,9 +15,7 @@ from sampan.engine.containers.record import Container
 from sampan.engine.findings import ProblemFinding
 from sampan.oci.digest import Digest
 from sampan.wire.recorder.commands import join_command
-from sampan.wire.replacement import ProjectChange
-
-AUTO_UPDATE = "auto-update"  # the command of a change in a project's history
+from sampan.wire.replacement import AUTO_UPDATE, ProjectChange
 
 
 class BegunRelease(Struct, frozen=True, kw_only=True):

@@ -1,66 +1,112 @@
 """Keep a problem open, and its snapshots alive, while a failed update has left data changed.
 
-The history is the only record: the problem ends when the data are returned, or the container is
-replaced or removed.
+The history has the failure. It counts while the service runs the version that it has left, also in
+a container that was made again, and until the data are returned or their snapshot is deleted.
 """
 
 import asyncio
+from collections.abc import Sequence
+
+from msgspec import Struct
 
 from sampan.engine.containers.record import Container
 from sampan.engine.containers.verb import ContainerVerb
 from sampan.engine.findings import ProblemFinding
 from sampan.engine.updates import outcomes
 from sampan.engine.updates.history import ProjectHistories
+from sampan.volumes.places import DataPlace
 from sampan.wire.recorder.commands import join_command
-from sampan.wire.replacement import FailedUpdate
+from sampan.wire.replacement import DataOutcome, DataResult
 
 SWEEP_S = 3600.0
+
+
+class UnsettledData(Struct, frozen=True):
+    """The places that wait for the owner, and the number of the change that has failed last."""
+
+    outcomes: Sequence[DataOutcome] = ()
+    number: int = 0
 
 
 class ChangedData(ContainerVerb, kw_only=True):
     histories: ProjectHistories
 
+    async def find_unsettled(self, container: Container) -> UnsettledData:
+        """Return the data that failed updates of a container's service have left changed."""
+        for change in reversed(self.histories.list_changes(container.history_key, failed=True)):
+            for failure in change.Failed:
+                if failure.IsProblem and outcomes.is_failure_of(failure, container):
+                    places = await self.claims.users.list_written([container])
+                    places += await self.claims.users.list_written(
+                        self.histories.data.list_needed([container])
+                    )
+                    unsettled = outcomes.list_unsettled(failure.Data)
+                    left = await self.workers.run(self._drop_settled, unsettled, places)
+                    return UnsettledData(left, change.Number)
+        return UnsettledData()
+
+    def _drop_settled(
+        self, unsettled: Sequence[DataOutcome], places: Sequence[DataPlace]
+    ) -> list[DataOutcome]:
+        """Leave out the places whose snapshot the owner has deleted or returned to. Blocks."""
+        known = {place.name: place for place in places}
+        left = []
+        for outcome in unsettled:
+            if outcome.Result is DataResult.CHANGED and outcome.Place in known:
+                stored = self.histories.data.get_snapshots(known[outcome.Place]).stored
+                if not stored.find(outcome.Snapshot) or stored.was_returned_to(outcome.Snapshot):
+                    continue
+            left.append(outcome)
+        return left
+
     async def find_problems(self) -> list[ProblemFinding]:
-        latest = {container.id: failure for container, failure in self._list_unsettled()}
-        return [
-            _describe(self.registry.get(identifier), failure)
-            for identifier, failure in latest.items()
-        ]
+        problems: dict[str, ProblemFinding] = {}  # one for all replicas
+        troubled = self.histories.list_troubled()
+        for container in self.registry.list() if troubled else ():
+            if container.history_key in troubled and container.kind.is_updated:
+                unsettled = await self.find_unsettled(container)
+                if unsettled.outcomes:
+                    problems[container.service] = await self._describe(container, unsettled)
+        return list(problems.values())
+
+    async def make_command(self, container: Container, unsettled: UnsettledData) -> str:
+        """Return the command that sets the data back, with the other new versions that use them."""
+        changed = {
+            outcome.Place for outcome in unsettled.outcomes if outcome.Result is DataResult.CHANGED
+        }
+        updated = self.histories.list_updated_by(container.history_key, unsettled.number)
+        fellows = []
+        for other in self.registry.list():
+            service = outcomes.name_in_history(other)
+            if other.history_key == container.history_key and service in updated:
+                places = await self.claims.users.list_written([other])
+                if any(place.name in changed for place in places):
+                    fellows.append(service)
+        return outcomes.make_set_back_command(container, fellows)
+
+    async def _describe(self, container: Container, unsettled: UnsettledData) -> ProblemFinding:
+        if outcomes.has_way_back(unsettled.outcomes):
+            what = "was changed by a failed update"
+            command = await self.make_command(container, unsettled)
+        else:
+            what = "may have been changed by a failed update"
+            command = join_command(["sampan", "why", container.service])
+        detail = outcomes.describe_outcomes(unsettled.outcomes)
+        return ProblemFinding(f"data of {container.service}", what, detail, command, [container])
 
     async def expire_snapshots(self) -> None:
         """Delete the updates' snapshots whose time is up, unless an open problem needs them."""
         needed = set()
-        for _, failure in self._list_unsettled():
-            needed |= {outcome.Snapshot for outcome in outcomes.list_unsettled(failure.Data)}
+        for key, failures in self.histories.list_troubled().items():
+            present = [member for member in self.registry.list() if member.history_key == key]
+            for failure in failures:
+                if not present or any(outcomes.is_failure_of(failure, old) for old in present):
+                    unsettled = outcomes.list_unsettled(failure.Data)
+                    needed |= {outcome.Snapshot for outcome in unsettled}
         await self.histories.data.expire(spared=needed)
 
     async def keep_expiring(self) -> None:
         while True:
             await asyncio.sleep(SWEEP_S)
+            self.histories.forget_gone(self.histories.list_troubled())
             await self.expire_snapshots()
-
-    def _list_unsettled(self) -> list[tuple[Container, FailedUpdate]]:
-        """Return the failures that wait for the owner, with their containers; oldest first."""
-        unsettled: list[tuple[Container, FailedUpdate]] = []
-        for change in self.histories.list_all_changes():
-            for failure in change.Failed:
-                container = self.registry.find(failure.Id)
-                if container is None or container.succession:
-                    continue
-                if change.DataReturned:  # that has settled the earlier attempts too
-                    unsettled = [pair for pair in unsettled if pair[0].id != container.id]
-                elif failure.IsProblem:
-                    unsettled.append((container, failure))
-        return unsettled
-
-
-def _describe(container: Container, failure: FailedUpdate) -> ProblemFinding:
-    unsettled = outcomes.list_unsettled(failure.Data)
-    if outcomes.has_way_back(unsettled):
-        what = "were changed by a failed update"
-        command = outcomes.make_set_back_command(container)
-    else:
-        what = "may have been changed by a failed update"
-        command = join_command(["sampan", "why", container.service])
-    detail = "; ".join(map(outcomes.describe_outcome, unsettled))
-    return ProblemFinding(f"data of {container.service}", what, detail, command, [container])

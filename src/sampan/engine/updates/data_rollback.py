@@ -16,7 +16,7 @@ from sampan.engine.containers.record import Container
 from sampan.engine.containers.run.dependencies import group_to_stop
 from sampan.engine.containers.verb import ContainerVerb
 from sampan.engine.updates.data import UpdateData
-from sampan.engine.updates.outcomes import has_way_back
+from sampan.engine.updates.outcomes import has_way_back, is_failure_of
 from sampan.engine.updates.replacer import Replacer
 from sampan.engine.volume_copies import CopyState, VolumeCopier
 from sampan.errors import Conflict, NotFound, NotModified
@@ -24,7 +24,12 @@ from sampan.lib.concurrency.points import StoppingPoint, pass_point
 from sampan.volumes.place_snapshots import PlaceMoved
 from sampan.volumes.places import DataPlace
 from sampan.volumes.snapshots import BEFORE_ROLLBACK, VolumeSnapshot, name_replaced
-from sampan.wire.replacement import DataRollbackRequest, DataRollbackResult, ProjectChange
+from sampan.wire.replacement import (
+    DataResult,
+    DataRollbackRequest,
+    DataRollbackResult,
+    ProjectChange,
+)
 
 BACKUP_ENDS_S = 900.0
 _HINT = "with `x-sampan.update.snapshot: true`, each update takes one"
@@ -44,16 +49,25 @@ class DataRollback(ContainerVerb, kw_only=True):
         """
         own = list(map(self.registry.get, asked.Changes))
         members = [*own, *self.data.list_needed(own)]
-        for member in members:
-            if self.registry.list_counterparts(member.id):
-                raise Conflict(f"container {member.name} is being updated: try again afterwards")
         chosen = await self._choose_all(project, own, asked)
+        if not asked.Replaced:  # the command that a failure has printed needs no other before it
+            fellows = await self.claims.users.list_users(chosen, by_readers=True)
+            members += [
+                fellow
+                for fellow in fellows
+                if fellow.history_key == project
+                and fellow.kind.is_updated
+                and fellow not in members
+            ]
         users = [
             member
             for member in members
             if member in own
             or is_touched(chosen, await self.claims.users.list_uses(member), by_readers=True)
         ]
+        for member in members:
+            if self.registry.list_counterparts(member.id):
+                raise Conflict(f"container {member.name} is being updated: try again afterwards")
         stopped = [user.id for user in users]
         for place in chosen:
             await self.claims.check_unused([place], own=stopped, swaps=place.is_volume)
@@ -64,7 +78,7 @@ class DataRollback(ContainerVerb, kw_only=True):
         if not asked.DryRun:
             work = self._restore(chosen, users, asked.Replaced)
             await self.background.finish(work, what=f"return the data of {project}")
-            await self.replacer.histories.note_data_returned(project, asked.Changes.values())
+            await self.replacer.histories.note_data_returned(project, asked.Changes.values(), own)
         names = {place.name: "" for place in await self.claims.users.list_written(members)}
         names |= {place.name: snapshot.name for place, snapshot in chosen.items()}
         return DataRollbackResult(Snapshots=names)
@@ -75,12 +89,23 @@ class DataRollback(ContainerVerb, kw_only=True):
         self, project: str, own: Sequence[Container], asked: DataRollbackRequest
     ) -> Chosen:
         """Return the snapshot for each place that has one: of two changes, the earlier one's."""
-        candidates: list[tuple[DataPlace, VolumeSnapshot]] = []
+        attempts = {}
+        named: dict[str, str] = {}
         for container in own:
             number = asked.Changes[container.id]
-            attempts = await self.replacer.histories.list_attempts(project, number)
+            attempts[container.id] = await self.replacer.histories.list_attempts(project, number)
+            change = attempts[container.id][-1]
+            if not asked.Replaced and _is_set_back(container, change):  # later writes would go too
+                raise Conflict(f"the data of {container.service} were set back already")
+            if container.id not in asked.Replaced:
+                named |= _map_named_snapshots(container, change)
+        candidates: list[tuple[DataPlace, VolumeSnapshot]] = []
+        for container in own:
             is_replaced = container.id in asked.Replaced
-            candidates += (await self._choose(container, attempts, is_replaced=is_replaced)).items()
+            chosen = await self._choose(
+                container, attempts[container.id], named, is_replaced=is_replaced
+            )
+            candidates += chosen.items()
         if not candidates:
             raise NotFound("found no snapshot from before the change", hint=_HINT)
         candidates.sort(key=lambda pair: (pair[1].is_users, pair[1].taken_ns))
@@ -88,14 +113,20 @@ class DataRollback(ContainerVerb, kw_only=True):
         return dict(sorted(best.values(), key=lambda pair: not pair[0].is_volume))
 
     async def _choose(
-        self, container: Container, attempts: Sequence[ProjectChange], *, is_replaced: bool
+        self,
+        container: Container,
+        attempts: Sequence[ProjectChange],
+        named: Mapping[str, str],
+        *,
+        is_replaced: bool,
     ) -> Chosen:
-        """Return the snapshots for a container's and its dependencies' places. Raises NotFound."""
+        """Return the snapshots for a container's and its dependencies' places. Raises NotFound.
+
+        `named` has, by place, the snapshots that a failed update has printed.
+        """
         own = await self.claims.users.list_written([container])
         needed = await self.claims.users.list_written(self.data.list_needed([container]))
-        is_named = not is_replaced and any(
-            has_way_back(failure.Data) for failure in attempts[-1].Failed
-        )
+        is_named = bool(named)
         of_change = "|".join(re.escape(attempt.Snapshot) for attempt in attempts)
         chosen = {}
         for place in [*own, *needed]:
@@ -103,12 +134,14 @@ class DataRollback(ContainerVerb, kw_only=True):
             # A migration service writes before the snapshot that is taken at the container's stop.
             is_migrated = place in own and place in needed and not is_named
             pattern = of_change if is_migrated else f"({of_change})(-.*)?"
+            if place.name in named:
+                pattern = re.escape(named[place.name])
             snapshot = await self.workers.run(stored.find_first, pattern)
             if snapshot is None and not is_named:
                 snapshot = await self.workers.run(stored.find_users_before, attempts[0].Time)
             if snapshot:
                 chosen[place] = snapshot
-        if is_replaced:
+        if is_replaced and not is_named:
             await self._refuse_named_volumes([place for place in own if place not in chosen])
         if not is_named and chosen.keys().isdisjoint(needed):
             await self._refuse_named_volumes(needed)
@@ -182,3 +215,21 @@ class DataRollback(ContainerVerb, kw_only=True):
     async def _start(self, container: Container) -> None:
         with suppress(NotModified):  # a user was quicker
             await self.replacer.starter.start(container.id)
+
+
+def _is_set_back(container: Container, change: ProjectChange) -> bool:
+    """Return whether the data have gone back to the snapshots that a failed update has named."""
+    own = [failure for failure in change.Failed if is_failure_of(failure, container)]
+    return change.DataReturned and any(
+        has_way_back(failure.Data) and not failure.IsProblem for failure in own
+    )
+
+
+def _map_named_snapshots(container: Container, change: ProjectChange) -> dict[str, str]:
+    """Return by place the snapshots that a container's failed update has named."""
+    named: dict[str, str] = {}
+    for failure in change.Failed:
+        if is_failure_of(failure, container) and has_way_back(failure.Data):
+            changed = [outcome for outcome in failure.Data if outcome.Result is DataResult.CHANGED]
+            named |= {outcome.Place: outcome.Snapshot for outcome in changed}
+    return named

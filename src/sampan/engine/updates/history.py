@@ -24,11 +24,12 @@ from sampan.engine.definitions.containers import ContainerDefinitions
 from sampan.engine.events import EngineEvent
 from sampan.engine.updates.data import UpdateData
 from sampan.engine.updates.differences import describe_differences
+from sampan.engine.updates.outcomes import is_failure_of
 from sampan.errors import NotFound, SampanError
 from sampan.lib.go import gotime
 from sampan.lib.units import NANOS
 from sampan.store.metadata import Documents
-from sampan.volumes.snapshots import BEFORE_UPDATE, format_time
+from sampan.volumes.snapshots import BEFORE_UPDATE, KEPT_NS, format_time
 from sampan.wire.replacement import FailedUpdate, ProjectChange, ReplacedContainer
 
 KIND = "project-history"  # of the documents
@@ -53,7 +54,7 @@ class ProjectHistories(ContainerVerb, kw_only=True):
         for key, body in await self.workers.run(self.documents.all):
             self._changes[key] = msgspec.json.decode(body, type=list[ProjectChange])
             await self._give_lineage(key)
-        self._forget_gone(list(self._changes))
+        self.forget_gone(list(self._changes))
         self.events.observers.append(self._observe)
 
     async def _give_lineage(self, key: str) -> None:
@@ -73,19 +74,34 @@ class ProjectHistories(ContainerVerb, kw_only=True):
     def _observe(self, event: EngineEvent) -> None:
         if (event.type, event.action) == ("container", "destroy"):
             project = event.attributes.get(PROJECT_LABEL)
-            self._forget_gone([key for key in self._changes if key == project or key[0] == "/"])
+            self.forget_gone([key for key in self._changes if key == project or key[0] == "/"])
 
-    def _forget_gone(self, keys: Collection[str]) -> None:
-        """Delete those of the histories that no container has."""
+    def forget_gone(self, keys: Collection[str]) -> None:
+        """Delete those of the histories that no container has.
+
+        Failures that have left a project's data changed stay for a while, since `down` ends nothing
+        of that.
+        """
         used = {container.history_key for container in self.registry.list_all()} if keys else ()
+        since_s = (gotime.now_ns() - KEPT_NS) // NANOS
         for key in keys:
-            if key not in used:
-                del self._changes[key]
-                self.background.spawn(self._erase(key), what=f"forget the history of {key}")
+            if key in used:
+                continue
+            troubled = [
+                replace(change, Replaced=[])
+                for change in self._changes.pop(key)
+                if _list_problems([change]) and change.Time > since_s and not key.startswith("/")
+            ]
+            if troubled:
+                self._changes[key] = troubled
+            self.background.spawn(self._write_out(key), what=f"forget the history of {key}")
 
-    async def _erase(self, project: str) -> None:
+    async def _write_out(self, project: str) -> None:
         async with self._writing:
-            await self.workers.run(self.documents.remove, project)
+            if changes := self._changes.get(project):
+                await self.workers.run(self.documents.put, project, msgspec.json.encode(changes))
+            else:
+                await self.workers.run(self.documents.remove, project)
 
     # --- reading ----------------------------------------------------------------------------------
 
@@ -98,9 +114,21 @@ class ProjectHistories(ContainerVerb, kw_only=True):
                 listed.append(replace(change, Replaced=replaced))
         return _keep_last(listed)
 
-    def list_all_changes(self) -> list[ProjectChange]:
-        """Return the stored changes of all histories; those of each come oldest first."""
-        return [change for changes in self._changes.values() for change in changes]
+    def list_troubled(self) -> dict[str, list[FailedUpdate]]:
+        """Return, by history, the failures whose data may still wait for the owner."""
+        troubled = {key: _list_problems(changes) for key, changes in self._changes.items()}
+        return {key: failures for key, failures in troubled.items() if failures}
+
+    def find_change(self, old: Container) -> ProjectChange | None:
+        """Return the change that is replacing a container."""
+        return _find_noted(self._changes.get(old.history_key, ()), old.id)
+
+    def list_updated_by(self, project: str, number: int) -> list[str]:
+        """Return the services that a change has replaced, and no later one."""
+        last: dict[str, int] = {}
+        for change in self.list_changes(project):
+            last |= dict.fromkeys(map(_get_service, change.Replaced), change.Number)
+        return [service for service in last if last[service] == number]
 
     def list_told_binds(self, project: str) -> list[str]:
         """Return the bind mounts of which an `up` has said that they go back only on request."""
@@ -219,7 +247,7 @@ class ProjectHistories(ContainerVerb, kw_only=True):
 
     def _drop_spared(self, project: str) -> list[ProjectChange]:
         """Return the stored changes without the containers that they never came to."""
-        changes = []
+        changes: list[ProjectChange] = []
         for change in self._changes.get(project, ()):
             replaced = [former for former in change.Replaced if not self._was_spared(former.Id)]
             if replaced or change.Failed:
@@ -250,6 +278,8 @@ class ProjectHistories(ContainerVerb, kw_only=True):
         differences = describe_differences(await self._describe(old), await self._describe(new))
         async with self._writing:
             changes = list(self._changes.get(old.history_key, ()))
+            if failure.IsProblem:  # it has taken over what earlier failures left
+                changes = [_end_problems(change, [old]) for change in changes]
             change = _find_noted(changes, old.id)
             if change is None:
                 change = _begin_change(changes, "update")
@@ -277,18 +307,29 @@ class ProjectHistories(ContainerVerb, kw_only=True):
             failed = {failure.Service: replace(failure, LeftTraces=True) for failure in last.Failed}
             for former in last.Replaced:
                 if self._was_spared(former.Id):
-                    service = (former.Config.Labels or {}).get(SERVICE_LABEL, "")
+                    service = _get_service(former)
                     failed.setdefault(service, FailedUpdate(Service=service, Reason=error))
             if failed:
                 await self._store(project, [*changes, replace(last, Failed=list(failed.values()))])
 
-    async def note_data_returned(self, project: str, numbers: Collection[int]) -> None:
+    async def note_data_returned(
+        self, project: str, numbers: Collection[int], containers: Sequence[Container]
+    ) -> None:
         async with self._writing:
-            changes = [
-                replace(change, DataReturned=True) if change.Number in numbers else change
-                for change in self._changes.get(project, ())
-            ]
+            changes = []
+            for change in self._changes.get(project, ()):
+                is_returned = change.DataReturned or change.Number in numbers
+                changes.append(replace(_end_problems(change, containers), DataReturned=is_returned))
             await self._store(project, changes)
+
+    async def end_problems(self, old: Container) -> None:
+        """Note that a container whose updates had failed is replaced by another version."""
+        async with self._writing:
+            changes = self._changes.get(old.history_key, ())
+            with suppress(SampanError, OSError):  # its version tells the same
+                await self._store(
+                    old.history_key, [_end_problems(change, [old]) for change in changes]
+                )
 
     async def _store(self, project: str, changes: list[ProjectChange]) -> None:
         if changes != self._changes.get(project, []):
@@ -313,6 +354,23 @@ def _find_noted(changes: Sequence[ProjectChange], identifier: str) -> ProjectCha
         if any(former.Id == identifier for former in change.Replaced):
             return change
     return None
+
+
+def _get_service(former: ReplacedContainer) -> str:
+    return (former.Config.Labels or {}).get(SERVICE_LABEL, "")
+
+
+def _list_problems(changes: Sequence[ProjectChange]) -> list[FailedUpdate]:
+    return [failure for change in changes for failure in change.Failed if failure.IsProblem]
+
+
+def _end_problems(change: ProjectChange, containers: Sequence[Container]) -> ProjectChange:
+    """Return a change in which the failures of these containers' services wait for nobody."""
+    failed = []
+    for failure in change.Failed:
+        is_ended = any(is_failure_of(failure, container) for container in containers)
+        failed.append(replace(failure, IsProblem=False) if is_ended else failure)
+    return replace(change, Failed=failed)
 
 
 def _list_images(change: ProjectChange) -> list[str]:

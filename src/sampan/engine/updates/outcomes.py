@@ -1,14 +1,15 @@
-"""Put into words what a failed update has left of the data. Pure."""
+"""Judge and put into words what a failed update has left of the data. Pure."""
 
 from collections.abc import Sequence
 
 from sampan.engine.containers.kinds import SERVICE_LABEL
 from sampan.engine.containers.record import Container
+from sampan.lib.labels import COMPOSE
 from sampan.wire.recorder.commands import join_command
-from sampan.wire.replacement import DataOutcome, DataResult
+from sampan.wire.replacement import DataOutcome, DataResult, FailedUpdate
 
 
-def describe_outcomes(outcomes: Sequence[DataOutcome], old: Container) -> str:
+def describe_outcomes(outcomes: Sequence[DataOutcome]) -> str:
     """Return a sentence about the data of a container whose update has failed; "" for no news."""
     clauses = [
         describe_outcome(outcome)
@@ -18,8 +19,6 @@ def describe_outcomes(outcomes: Sequence[DataOutcome], old: Container) -> str:
     needed = [outcome.Place for outcome in outcomes if outcome.Result is DataResult.OF_DEPENDENCY]
     if needed:
         clauses.append(f"{', '.join(needed)} of its dependencies may have been changed")
-    if has_way_back(outcomes):
-        clauses.append(f"this sets it back: {make_set_back_command(old)}")
     return "; ".join(clauses)
 
 
@@ -44,11 +43,43 @@ def has_way_back(outcomes: Sequence[DataOutcome]) -> bool:
     return any(outcome.Result is DataResult.CHANGED for outcome in outcomes)
 
 
-def make_set_back_command(container: Container) -> str:
-    """Return the command that returns a container's data to before its failed update."""
+def carry_over(earlier: Sequence[DataOutcome], now: Sequence[DataOutcome]) -> list[DataOutcome]:
+    """Return the outcomes of a failure, with those that earlier failures have left unsettled.
+
+    These count first: the later snapshots have their damage in them.
+    """
+    unsettled = {outcome.Place: outcome for outcome in list_unsettled(earlier)}
+    for outcome in now:
+        before = unsettled.get(outcome.Place)
+        if before and before.Result is DataResult.UNKNOWN and outcome.Result is DataResult.CHANGED:
+            del unsettled[outcome.Place]  # a way back from the new damage is better than none
+    return [*unsettled.values(), *(outcome for outcome in now if outcome.Place not in unsettled)]
+
+
+def name_in_history(container: Container) -> str:
+    """Return the service under which a history has the container; a lone one may be renamed."""
+    return container.given_labels.get(SERVICE_LABEL, container.name)
+
+
+def name_version(container: Container) -> str:
+    """Return a text that stays when Compose makes the same container again."""
+    return f"{container.image_id} {container.given_labels.get(f'{COMPOSE}config-hash', '')}"
+
+
+def is_failure_of(failure: FailedUpdate, container: Container) -> bool:
+    """Return whether a failure in the container's history has left the version that it runs."""
+    is_same_service = not container.project or failure.Service == name_in_history(container)
+    return is_same_service and failure.Version == name_version(container)
+
+
+def make_set_back_command(container: Container, fellows: Sequence[str] = ()) -> str:
+    """Return the command that returns a container's data to before its failed update.
+
+    `fellows` are other services whose new versions go back with the data.
+    """
     if container.project:
-        service = container.given_labels.get(SERVICE_LABEL, "")
-        words = ["compose", "-p", container.project, "rollback", "--with-data", service]
+        services = dict.fromkeys([name_in_history(container), *fellows])
+        words = ["compose", "-p", container.project, "rollback", "--with-data", *services]
     else:
         words = ["updates", "rollback", "--with-data", container.name]
     return join_command(["sampan", *words])

@@ -11,6 +11,7 @@ from sampan.engine.containers.record import HEALTH_HEALTHY, UNSTARTED, Container
 from sampan.engine.containers.registry import ContainerRegistry
 from sampan.engine.containers.run.health import HealthChecks
 from sampan.engine.containers.verb import ContainerVerb
+from sampan.engine.sites.checks import find_check_failure
 from sampan.engine.updates.data import UpdateData
 from sampan.engine.updates.drain import ConnectionWatch
 from sampan.engine.updates.policy import choose_timeout_s, read_policy
@@ -98,7 +99,10 @@ class ReadinessWatch(ContainerVerb, kw_only=True):
                 present = self.registry.get(container.id)
                 lack = await self._find_lack(present, listened)
                 if not lack and (present.state.health is not None or up_s >= policy.monitor_s):
-                    return
+                    if present.succession:  # only the new version is judged by its site
+                        lack = await find_check_failure(present, self.workers)
+                    if not lack:
+                        return
                 if lack and waited_s > limit_s:
                     may_last = policy.timeout_s is None and waited_s < LONGEST_S
                     if not (may_last and await self.data.has_written(present, WRITING_S)):

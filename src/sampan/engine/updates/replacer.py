@@ -32,6 +32,7 @@ from sampan.engine.definitions.model import ContainerDefinition
 from sampan.engine.updates.drain import IDLE_S
 from sampan.engine.updates.handover import ContainerHandover
 from sampan.engine.updates.history import ProjectHistories
+from sampan.engine.updates.outcomes import name_version
 from sampan.engine.updates.policy import explain_stop_first, read_policy
 from sampan.engine.updates.readiness import ReadinessWatch, check_wanted, list_listening
 from sampan.engine.updates.undo import UpdateUndo, quote_log
@@ -301,6 +302,8 @@ class Replacer(ContainerVerb, kw_only=True):
     async def _retire(self, old: Container, options: ReplaceOptions = _USUAL) -> None:
         """Move the links to a replaced container, let its connections end, and remove it."""
         if heir := self.registry.find(old.part.other):
+            if name_version(heir) != name_version(old):
+                await self.histories.end_problems(old)
             for parent in self._list_linking(old):
                 with suppress(NotFound):
                     await self.registry.update(parent.id, partial(_relink, old=old.id, new=heir.id))

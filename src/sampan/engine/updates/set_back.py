@@ -8,22 +8,25 @@ Neither goes back while another process has a file open in it, and each goes bac
 all. Data that stay changed are named, with the command that sets them back (outcomes.py).
 """
 
-import re
 from collections.abc import Sequence
 from contextlib import suppress
 from functools import partial
+
+from msgspec.structs import replace
 
 from sampan.engine.containers.claims.claims import DataClaimed, DataInUse
 from sampan.engine.containers.record import Container
 from sampan.engine.containers.verb import ContainerVerb
 from sampan.engine.updates.data import UpdateData
+from sampan.engine.updates.outcomes import has_way_back
 from sampan.engine.updates.policy import read_policy
 from sampan.errors import NotFound, SystemFailed
 from sampan.lib.concurrency.points import StoppingPoint, pass_point
+from sampan.lib.units import NANOS
 from sampan.volumes.place_snapshots import LeftHalfway
 from sampan.volumes.places import DataPlace
 from sampan.volumes.snapshots import BEFORE_UPDATE, REPLACED, VolumeSnapshot
-from sampan.wire.replacement import DataOutcome, DataResult
+from sampan.wire.replacement import AUTO_UPDATE, DataOutcome, DataResult, ProjectChange
 
 CLAIM_WAITS_S = 30.0  # for a backup or a copy of the place, while the service is down
 LOOK_S = 2.0  # for the newest time in a place that has no snapshot
@@ -32,22 +35,69 @@ LOOK_S = 2.0  # for the newest time in a place that has no snapshot
 class SetBack(ContainerVerb, kw_only=True):
     data: UpdateData
 
-    async def run(self, new: Container) -> list[DataOutcome]:
+    async def run(self, new: Container, change: ProjectChange | None = None) -> list[DataOutcome]:
         """Deal with the data of a successor that has run and is stopped. Can be repeated.
 
         Returns an outcome for each place, but for those that are known to be unchanged.
         """
         places = await self.claims.users.list_written([new])
         settled = [await self._settle(new, place) for place in places]
-        outcomes = [outcome for outcome in settled if outcome]
+        outcomes = {outcome.Place: outcome for outcome in settled if outcome}
+        needed = self.data.list_needed([new])
         if new.state.started_ns:
             own = {place.path for place in places}
-            outcomes += [
-                DataOutcome(Place=place.name, Result=DataResult.OF_DEPENDENCY)
-                for place in await self.claims.users.list_written(self.data.list_needed([new]))
-                if place.path not in own
-            ]
-        return outcomes
+            for place in await self.claims.users.list_written(needed):
+                if place.path not in own:
+                    outcome = DataOutcome(Place=place.name, Result=DataResult.OF_DEPENDENCY)
+                    outcomes[place.name] = outcome
+        for migration in self._list_migrations(new, needed, change) if change else ():
+            reached = [migration, *self.data.list_needed([migration])]
+            for place in await self.claims.users.list_written(reached):
+                before = outcomes.get(place.name)
+                outcomes[place.name] = await self._judge_migrated(new, place, migration, before)
+        return list(outcomes.values())
+
+    def _list_migrations(
+        self, new: Container, needed: Sequence[Container], change: ProjectChange
+    ) -> list[Container]:
+        """Return the dependencies that are newer than the old version, and have run to their end.
+
+        Automatic updates keep track of their migrations themselves.
+        """
+        old = self.registry.find(new.part.other)
+        if old is None or change.Command == AUTO_UPDATE:
+            return []
+        return [
+            container
+            for container in needed
+            if container.created_ns > old.created_ns
+            and container.state.started_ns // NANOS >= change.Time
+            and not container.state.running
+        ]
+
+    async def _judge_migrated(
+        self, new: Container, place: DataPlace, migration: Container, before: DataOutcome | None
+    ) -> DataOutcome:
+        """Return the outcome for a place that a migration could reach before the update began."""
+        why = f"{migration.name} has run before the update"
+        if before and before.Result is DataResult.SET_BACK:
+            why += f"; only later writes went back, and are kept as {before.Snapshot}"
+        outcome = await self._offer_snapshot_of_change(new, place, why)
+        has_only_way_back = before and has_way_back([before]) and not has_way_back([outcome])
+        return (
+            replace(before, Why=f"{before.Why}; {why}") if before and has_only_way_back else outcome
+        )
+
+    async def _offer_snapshot_of_change(
+        self, new: Container, place: DataPlace, why: str
+    ) -> DataOutcome:
+        """Name the snapshot that the whole change has with `snapshot: true`, if there is one."""
+        name = new.part.snapshot.rpartition("-")[0]
+        stored = self.data.get_snapshots(place).stored
+        snapshot = await self.workers.run(stored.find, name)
+        if name and snapshot:
+            return DataOutcome(Place=place.name, Result=DataResult.CHANGED, Why=why, Snapshot=name)
+        return DataOutcome(Place=place.name, Result=DataResult.UNKNOWN, Why=why)
 
     async def drop_snapshots(self, new: Container, outcomes: Sequence[DataOutcome]) -> None:
         """Delete those snapshots of an undone update that equal the data."""
@@ -113,14 +163,9 @@ class SetBack(ContainerVerb, kw_only=True):
         own = (new.id, new.part.other)
         writers = await self.claims.users.list_users([place], but=own)
         why = f"{writers[0].known_name} may write it too" if writers else "it has no snapshot"
-        # With `snapshot: true` the whole change has one, whose name begins this update's.
-        of_change = re.escape(new.part.snapshot.rpartition("-")[0])
-        found = await self.workers.run(self.data.get_snapshots(place).stored.find_first, of_change)
-        if found and not new.part.is_beside:
-            return DataOutcome(
-                Place=place.name, Result=DataResult.CHANGED, Why=why, Snapshot=found.name
-            )
-        return DataOutcome(Place=place.name, Result=DataResult.UNKNOWN, Why=why)
+        if new.part.is_beside:
+            return DataOutcome(Place=place.name, Result=DataResult.UNKNOWN, Why=why)
+        return await self._offer_snapshot_of_change(new, place, why)
 
 
 def _note_set_back(place: DataPlace, kept: VolumeSnapshot) -> DataOutcome:

@@ -14,15 +14,21 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from sampan.engine.containers.io.logs import LogReading, LogSelection
-from sampan.engine.containers.kinds import SERVICE_LABEL
 from sampan.engine.containers.record import AFTER, UNDONE, Container
 from sampan.engine.containers.registry import NoSuchContainer
 from sampan.engine.containers.run.remove import RemovalInProgress, Remover
 from sampan.engine.containers.run.stop import Stopper
 from sampan.engine.containers.verb import ContainerVerb
-from sampan.engine.updates.changed_data import ChangedData
+from sampan.engine.updates.changed_data import ChangedData, UnsettledData
 from sampan.engine.updates.history import ProjectHistories
-from sampan.engine.updates.outcomes import describe_outcomes, list_unsettled
+from sampan.engine.updates.outcomes import (
+    carry_over,
+    describe_outcomes,
+    has_way_back,
+    list_unsettled,
+    name_in_history,
+    name_version,
+)
 from sampan.engine.updates.policy import read_policy
 from sampan.engine.updates.readiness import ReadinessWatch, UpdateCalledOff, check_wanted
 from sampan.engine.updates.set_back import SetBack
@@ -39,6 +45,8 @@ class DataReport(Struct, frozen=True):
 
     outcomes: Sequence[DataOutcome] = ()
     text: str = ""
+    command: str = ""  # sets back what has stayed changed
+    is_problem: bool = False
 
     @property
     def has_traces(self) -> bool:
@@ -48,7 +56,8 @@ class DataReport(Struct, frozen=True):
         return any(outcome.Result is not DataResult.SET_BACK for outcome in self.outcomes)
 
     def quote(self) -> str:
-        return f"\nData: {self.text}" if self.text else ""
+        way_back = f"; this sets it back: {self.command}" if self.command else ""
+        return f"\nData: {self.text}{way_back}" if self.text else ""
 
 
 class ReplaceFailed(Conflict):
@@ -112,7 +121,7 @@ class UpdateUndo(ContainerVerb, kw_only=True):
                 facts = {"image": new.image_name, "image_id": new.image_id, "new": new.id}
                 facts |= {"reason": reason, "data": data.text, "down": down and "true"}
                 self.note(old, "update_failed", **facts)
-            failure = _describe_failure(old, new, called_off or reason, data)
+            failure = _describe_failure(old, called_off or reason, data)
             await self.histories.note_failure(old, new, failure)
         is_used = new.part.other in self.registry  # else inherited volumes would go too
         with suppress(NotFound, RemovalInProgress):
@@ -138,17 +147,25 @@ class UpdateUndo(ContainerVerb, kw_only=True):
         present = self.registry.find(new.id)  # a user may have removed it
         new = present or new
         outcomes: Sequence[DataOutcome] | None = new.part.outcomes
+        change = self.histories.find_change(old)
         if new.part.role != UNDONE:
             # A daemon may have ended between a launch and its record.
             may_have_run = new.state.started_ns or is_interrupted or present is None
-            outcomes = await self.set_back.run(new) if may_have_run else []
+            outcomes = await self.set_back.run(new, change) if may_have_run else []
         if outcomes is None:
             return DataReport(text=new.part.report)
         if new.part.role == AFTER:
             with suppress(NoSuchContainer):
                 await self.registry.update_anyway(new.id, partial(_mark_undone, outcomes=outcomes))
         await self.set_back.drop_snapshots(new, outcomes)
-        return DataReport(outcomes, describe_outcomes(outcomes, old))
+        earlier = await self.changed_data.find_unsettled(old)
+        is_problem = bool(earlier.outcomes) or _is_problem(new, outcomes)
+        outcomes = carry_over(earlier.outcomes, outcomes)
+        unsettled = UnsettledData(outcomes, change.Number if change else 0)
+        command = (
+            await self.changed_data.make_command(old, unsettled) if has_way_back(outcomes) else ""
+        )
+        return DataReport(outcomes, describe_outcomes(outcomes), command, is_problem)
 
     async def _bring_back(self, new: Container) -> str:
         """Start the old container unless a user stopped it; return why it isn't ready, or ""."""
@@ -167,19 +184,21 @@ class UpdateUndo(ContainerVerb, kw_only=True):
         return ""
 
 
-def _describe_failure(
-    old: Container, new: Container, reason: str, data: DataReport
-) -> FailedUpdate:
-    """Return a failure's entry for the history."""
-    # An owner who lets the versions share data, or wants no snapshots, has decided already.
-    is_guarded = not new.part.is_beside and read_policy(new.own_labels).snapshot != "false"
+def _is_problem(new: Container, outcomes: Sequence[DataOutcome]) -> bool:
+    """Return whether data wait for the owner. Who shares them or wants no snapshots has decided."""
+    policy = read_policy(new.own_labels)
+    has_decided = policy.share_volumes or policy.snapshot == "false"
+    return bool(list_unsettled(outcomes)) and not has_decided
+
+
+def _describe_failure(old: Container, reason: str, data: DataReport) -> FailedUpdate:
     return FailedUpdate(
-        Service=old.given_labels.get(SERVICE_LABEL, old.name),
-        Id=old.id,
+        Service=name_in_history(old),
+        Version=name_version(old),
         Reason=reason,
         LeftTraces=data.has_traces,
         Data=list(data.outcomes),
-        IsProblem=is_guarded and bool(list_unsettled(data.outcomes)),
+        IsProblem=data.is_problem,
     )
 
 
