@@ -156,6 +156,15 @@ def test_any_mistake_in_a_login_refuses_the_container(server, login):
     assert server.docker("ps", "-aq", "-f", "label=org.sampan.domain").stdout == ""
 
 
+def test_a_login_under_deploy_refuses_the_container_of_dockers_compose(server, login):
+    web = describe_service(server, NAME, deploy={"labels": {LOGIN: login}})
+    file = write_project(server, {"web": web})[-1]
+    compose = "com.docker.compose"
+    marks = ("-l", f"{compose}.service=web", "-l", f"{compose}.project.config_files={file}")
+    refused = run_site(server, "web", NAME, *marks, check=False)
+    assert "guards nothing in deploy.labels" in refused.stderr
+
+
 def test_https_and_grpc_back_ends(either):
     (either.home / "ledger").mkdir(exist_ok=True)
     issued = trustme.CA().issue_cert("panel")
