@@ -145,10 +145,13 @@ def test_any_mistake_in_a_login_refuses_the_container(server, login):
         (NAME, f"{LOGIN}={login[:-8]}"),
         (NAME, f"org.sampan.domain.logn={login}"),
         ("", f"{LOGIN}={login}"),
+        (NAME, f"traefik.enable=true {LOGIN}={login}"),
     ):
         refused = run_site(server, "wrong", domain, "-l", label, check=False)
         assert LOGIN in refused.stderr
         assert "secret" not in refused.stderr
+    refused = run_site(server, "wrong", NAME, "-e", f"{LOGIN}={login}", check=False)
+    assert "guards nothing in the environment" in refused.stderr
     server.docker("create", "--name", "plain", BUSYBOX)
     server.docker("commit", "-c", f"LABEL {LOGIN}={login}", "plain", "with-login")
     refused = server.docker("create", "-l", f"org.sampan.domain={NAME}", "with-login", check=False)

@@ -22,7 +22,14 @@ from sampan.engine.containers.kinds import SERVICE_LABEL
 from sampan.engine.containers.record import Container
 from sampan.engine.domains.routes import DomainRoute, list_names, list_redirects, list_routes
 from sampan.errors import Conflict, InvalidArgument
-from sampan.lib.labels import COMPOSE, DOMAIN, DOMAIN_LOGIN, DOMAIN_REDIRECT, read_labels
+from sampan.lib.labels import (
+    COMPOSE,
+    DOMAIN,
+    DOMAIN_LOGIN,
+    DOMAIN_REDIRECT,
+    find_stray_guard,
+    read_labels,
+)
 from sampan.lib.needs import CADDY
 from sampan.linux.privileges import read_privileges
 from sampan.linux.sysctl import read_sysctl
@@ -142,6 +149,10 @@ class DomainTargets(ContainerFeature, kw_only=True):
         if DOMAIN_LOGIN in labels or not list_routes(container):
             return
         place = "the image" if DOMAIN_LOGIN in read_labels(container.labels) else ""
+        environment = (container.own_config or container.config).Env
+        place = place or find_stray_guard(
+            DOMAIN_LOGIN, container.given_labels, environment, container.host.Annotations
+        )
         if not place and self.read_misplaced and (files := labels.get(_FILES_LABEL)):
             arguments = (files.split(","), labels.get(SERVICE_LABEL, ""))
             with suppress(TimeoutError):  # Docker's Compose has read them a moment ago
