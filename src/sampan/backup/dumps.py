@@ -35,20 +35,32 @@ _READ = r"""get() {
   done
   return 1
 }"""
-# For a user, mysqldump 9 finds nothing by --all-databases, and may read no tablespaces or GTIDs.
+# For a user, mysqldump 9 finds nothing by --all-databases, and may read no tablespaces.
+# A dump that sets GTIDs can't be loaded into its own server.
 _MYSQL = """
-if get MARIADB_RANDOM_ROOT_PASSWORD MYSQL_RANDOM_ROOT_PASSWORD; then
+if get MARIADB_RANDOM_ROOT_PASSWORD MYSQL_RANDOM_ROOT_PASSWORD MARIADB_ROOT_PASSWORD_HASH; then
   get MARIADB_USER MYSQL_USER && user=$value && get MARIADB_DATABASE MYSQL_DATABASE ||
-    { echo root has a random password: set MYSQL_USER and MYSQL_DATABASE >&2; exit 1; }
-  set -- --user="$user" --no-tablespaces --loose-set-gtid-purged=OFF --databases "$value"
+    { echo the password of root is unknown: set MYSQL_USER and MYSQL_DATABASE >&2; exit 1; }
+  set -- --user="$user" --no-tablespaces --databases "$value"
   get MARIADB_PASSWORD MYSQL_PASSWORD
-else set -- --user=root --all-databases; get MARIADB_ROOT_PASSWORD MYSQL_ROOT_PASSWORD; fi
+else
+  set -- --user=root --all-databases --flush-privileges
+  get MARIADB_ROOT_PASSWORD MYSQL_ROOT_PASSWORD
+fi
 MYSQL_PWD=$value exec "$(command -v mariadb-dump || echo mysqldump)" \
-  --single-transaction --routines --events "$@" """
-_POSTGRES = """
+  --single-transaction --routines --events --loose-set-gtid-purged=OFF "$@" """
+# A database that has clients can't be dropped, and psql would go on and add each row once more.
+_POSTGRES = r"""
+cat <<'END'
+\set ON_ERROR_STOP on
+DO $$ BEGIN IF EXISTS (SELECT 1 FROM pg_stat_activity WHERE client_port IS NOT NULL
+  AND datname IS NOT NULL AND pid <> pg_backend_pid() AND backend_start < now() - interval '2 s')
+THEN RAISE 'nothing was loaded: stop the other clients of this server first'; END IF; END $$;
+\set ON_ERROR_STOP off
+END
 get POSTGRESQL_POSTGRES_PASSWORD && user= || {
   get POSTGRES_USER POSTGRESQL_USERNAME; user=$value; get POSTGRES_PASSWORD POSTGRESQL_PASSWORD; }
-PGPASSWORD=$value exec pg_dumpall --username="${user:-postgres}" """
+PGPASSWORD=$value exec pg_dumpall --clean --if-exists --username="${user:-postgres}" """
 _MONGODB = """
 get MONGO_INITDB_ROOT_USERNAME MONGODB_ROOT_USER; user=${value:-root}
 get MONGO_INITDB_ROOT_PASSWORD MONGODB_ROOT_PASSWORD &&

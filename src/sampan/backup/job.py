@@ -16,7 +16,7 @@ from pathlib import Path
 import msgspec
 from msgspec.structs import replace
 
-from sampan.backup import listing, trial
+from sampan.backup import listing
 from sampan.backup.files import FileRestorer
 from sampan.backup.first_release import convert_objects
 from sampan.backup.model import BackupIndex
@@ -29,6 +29,8 @@ from sampan.backup.saving.writer import BackupWriter
 from sampan.backup.session import BackupSession, explain, locate_data
 from sampan.backup.settings import check_places, merge_settings
 from sampan.backup.targets import find_container
+from sampan.backup.trial.copies import clean
+from sampan.backup.trial.testing import RestoreTrial
 from sampan.client.api import Client
 from sampan.client.transport import EngineAddress
 from sampan.engine.backups import model
@@ -53,12 +55,12 @@ class BackupJob:
             if kind in model.BESIDE_OTHERS:
                 getattr(self, f"_{kind}")()
             else:
-                trial.clean(self._client, self._work)
+                clean(self._client, self._work)
                 self._work.mkdir(parents=True)
                 try:
                     getattr(self, f"_{kind}")()
                 finally:
-                    trial.clean(self._client, self._work)
+                    clean(self._client, self._work)
         except InvalidArgument as error:
             return JobOutcome(error=error.message, hint=error.hint, is_refusal=True)
         except (SampanError, OSError) as error:
@@ -165,9 +167,12 @@ class BackupJob:
     def _test(self) -> None:
         session, index = self._open_backup()
         convert_objects(session, index, containers=True)
-        trial.try_backup(session, index)
+        trial = RestoreTrial(session, index)
+        trial.run()
+        self._outcome = replace(self._outcome, untested=trial.untested)
         if not self._problems:
-            send(text=f"Backup {self._outcome.backup} passed the test")
+            rest = f"; not tested: {', '.join(trial.untested)}" if trial.untested else ""
+            send(text=f"Backup {self._outcome.backup} passed the test{rest}")
 
     def _dump(self) -> None:
         session, index = self._open_backup()

@@ -1,4 +1,4 @@
-"""A small image with the machine's PostgreSQL and MariaDB, which take the usual variables."""
+"""A small image with the machine's PostgreSQL, MariaDB and SQLite. It takes the usual variables."""
 
 import io
 import re
@@ -23,7 +23,7 @@ if [ ! -e /maria/shop ]; then
   mariadb-install-db "$@" --force --skip-test-db --skip-name-resolve --basedir=/usr >/dev/null
   echo "flush privileges;
     create database shop;
-    alter user root@localhost identified by '$RANDOM$RANDOM';
+    alter user root@localhost identified by '${MARIADB_ROOT_PASSWORD:-$RANDOM$RANDOM}';
     grant all on shop.* to $MARIADB_USER@localhost identified by '$MARIADB_PASSWORD';
     " | mariadbd "$@" --bootstrap
 fi
@@ -34,7 +34,10 @@ exec mariadbd "$@" --skip-networking --socket=$MYSQL_UNIX_PORT
 @cache
 def _pack_rootfs():
     home = max(Path("/usr/lib/postgresql").iterdir())
-    programs = [*(home / "bin" / name for name in OF_POSTGRES), *map(program, OF_MARIADB)]
+    programs = [
+        *(home / "bin" / name for name in OF_POSTGRES),
+        *map(program, (*OF_MARIADB, "sqlite3")),
+    ]
     shown = subprocess.run(["ldd", *programs], text=True, capture_output=True, check=False).stdout
     files = {*map(str, programs), *re.findall(r"(/\S+) \(0x", shown)}
     files |= {f"{home}/lib/{name}.so" for name in ("plpgsql", "dict_snowball")}

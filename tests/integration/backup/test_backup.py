@@ -213,7 +213,7 @@ def test_the_restore_test_stays_apart_and_is_cleaned_up_after_a_kill(shop):
     client.join()
     found = json.loads(answers[1])
     assert not found["HostConfig"]["PortBindings"]
-    assert list(found["NetworkSettings"]["Networks"]) == ["sampan-restore-test"]
+    assert list(found["NetworkSettings"]["Networks"]) == ["sampan-restore-test-shop_default"]
     assert all(re.search("restore-test|backup/work", one["Source"]) for one in found["Mounts"])
     assert not found["Config"]["Labels"]["com.docker.compose.project"]
     wait_until(lambda: not (shop.home / "work").exists(), "the test's remains stay")

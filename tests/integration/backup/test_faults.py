@@ -329,7 +329,8 @@ def test_what_does_not_fit_is_refused_before_it_empties_the_trash(tmp_path):
         )
         engine.sampan("backup", "--to", *make_repository(tmp_path))
         engine.docker("volume", "rm", "oops")
-        for words in (("backup", "test"), ("restore", "--replace", "big")):
-            assert "without emptying the trash" in refuse(engine.sampan, *words)
+        assert "without emptying the trash" in refuse(engine.sampan, "restore", "--replace", "big")
+        assert "Volume big: not tested: no room" in engine.sampan("backup", "test").stdout
+        assert list_backups(engine)[0]["Test"] == "passed, 1 not tested"
         engine.sampan("undo")
         assert list_volumes(engine) == {"big", "oops"}

@@ -36,6 +36,6 @@ def test_a_password_is_passed_on_unseen(tmp_path, preset, name, others, argument
         told = subprocess.check_output(
             ["sh", "-c", render_command(preset)], env=variables, input=b""
         )
-        arguments, password = told.decode().splitlines()
+        arguments, password = told.decode().splitlines()[-2:]
         assert (argument in arguments.split(), "password" in arguments) == (True, False)
         assert password == SECRET

@@ -1,7 +1,7 @@
 """The groups of a backup, and the containers that a restore test may start."""
 
 from sampan.backup.groups import plan_index
-from sampan.backup.trial import explain_untestable
+from sampan.backup.trial.copies import explain_untestable
 from sampan.engine.backups.model import BackupSettings
 from sampan.engine.backups.sources import PROJECT, DataUser, EngineData, list_sources
 from sampan.engine.definitions.model import ContainerDefinition, ResolvedMount
@@ -53,5 +53,5 @@ def test_the_test_starts_no_copy_that_could_touch_the_machine(tmp_path):
 
     index = plan(tmp_path, web=["conf"])
     assert explain(f"{tmp_path}/conf/file") == ""
-    assert explain("/etc") == "mounts /etc, which isn't saved"
+    assert explain("/etc") == "it mounts /etc, which isn't saved"
     assert "privileged" in explain(f"{tmp_path}/conf", Privileged=True)

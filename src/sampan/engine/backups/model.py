@@ -28,7 +28,7 @@ BESIDE_OTHERS = ("list", "files", "dump", "plan", "recall")  # the jobs that cha
 # Files and folders below the data root that every backup saves. A restore of the whole engine
 # writes those that are missing before any container starts, and ends with the event `restore` or
 # `restore-failed`.
-ENGINE_FILES = ("alerts.json", "domains/caddy/storage", "sockets.json")
+ENGINE_FILES = ("alerts.json", "domains/caddy/storage", "domains/guarded.json", "sockets.json")
 
 
 class BackupSettings(Struct, frozen=True, kw_only=True):
@@ -100,6 +100,7 @@ class JobOutcome(Struct, frozen=True, kw_only=True):
     saved: list[str] = []
     unsaved: dict[str, str] = {}
     emptied: dict[str, str] = {}  # by volume or path, the last backup with its content
+    untested: list[str] = []  # what a restore test couldn't try
     last_good: "BackupRun | None" = None
 
 

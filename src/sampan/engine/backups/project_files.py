@@ -16,8 +16,8 @@ from pathlib import Path
 import msgspec
 
 from sampan.engine.containers.kinds import PROJECT_LABEL
-from sampan.lib.domain_names import parse_domains
-from sampan.lib.labels import DOMAIN
+from sampan.lib.domain_names import parse_domains, tidy_name, tidy_names
+from sampan.lib.labels import DOMAIN, DOMAIN_REDIRECT
 from sampan.lib.text.textfile import NotText, decode_text
 from sampan.linux.beneath import follow_links
 
@@ -130,7 +130,8 @@ def list_site_files(folder: str) -> list[str]:
 def is_site_file(name: str, labels: Mapping[str, str]) -> bool:
     """Return whether a file of the domains' folder is named after one of a container's domains."""
     try:
-        named = parse_domains(name.rpartition(".")[0])
-        return not named.keys().isdisjoint(parse_domains(labels.get(DOMAIN, "")))
+        served = [host for host, _ in parse_domains(labels.get(DOMAIN, ""))]
+        redirected = tidy_names(labels.get(DOMAIN_REDIRECT, "")).split(",")
+        return tidy_name(name.rpartition(".")[0]) in served + redirected
     except ValueError:
         return False

@@ -63,7 +63,8 @@ class BackupResults(ContainerVerb, kw_only=True):
         elif kind == "test":
             if backup:
                 state.tested_ns = now_ns()
-                state.tests[backup] = f"failed: {error}" if error else "passed"
+                rest = f", {len(outcome.untested)} not tested" if outcome.untested else ""
+                state.tests[backup] = f"failed: {error}" if error else f"passed{rest}"
                 state.tests = dict(list(state.tests.items())[-_RUNS_KEPT:])
             await self.add(kind, "failed" if error else "passed", backup, error)
         else:

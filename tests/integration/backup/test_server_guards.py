@@ -1,0 +1,54 @@
+"""A restore starts nothing without its guards, and restores a swarm only on request."""
+
+import pytest
+
+from integration.backup.scenes import make_repository, write_files
+from integration.engine.scenes import list_states, refuse
+from integration.harness import eventually
+from integration.internet.servers import Server
+
+pytestmark = pytest.mark.timeout(600)
+
+
+def test_a_restore_waits_for_a_guarding_setting_and_for_a_site_s_file(tmp_path):
+    source = make_repository(tmp_path)
+    config = tmp_path / "etc/daemon.json"
+    site = config.with_name("domains") / "Shop.internal.caddy"
+    write_files(tmp_path, {config: '{"publish-mode": "firewall"}', site: "respond 401"})
+    with Server("--config-file", str(config)).running() as server:
+        server.start_idle("shop", "-l", "org.sampan.domain=shop.internal:80/api")
+        server.start_idle("other")
+        server.sampan("backup", "--to", *source, "--exclude", site)
+        server.remove_containers()
+        site.unlink()
+        config.write_text("{}")
+        server.restart()
+
+        assert 'the saved engine had "publish-mode": "firewall"' in refuse(server.sampan, "restore")
+        assert list_states(server) == {}
+        assert config.read_text() == "{}"
+        assert "firewall" in (server.home / "data/backup/daemon.json").read_text()
+        assert f"would be served without {site}" in refuse(server.sampan, "restore", "--unguarded")
+        assert list_states(server) == {"shop": "created", "other": "running"}
+
+
+def test_a_manager_s_swarm_comes_back_only_on_request(tmp_path):
+    source = make_repository(tmp_path)
+    with Server().running() as server:
+        init = ("swarm", "init", "--advertise-addr", server.visitor.router)
+        server.docker(*init)
+        server.docker("secret", "create", "word", "-", stdin="hush")
+        if not list((server.home / "data/swarm").glob("backups/*.snap")):
+            assert "has no snapshot" in server.sampan("backup", "--dry-run").stderr
+        eventually(lambda: list((server.home / "data/swarm").glob("backups/[0-9]*.snap")), 200)
+        server.sampan("backup", "--to", *source)
+        assert "is in a swarm" in refuse(server.sampan, "restore", "--swarm")
+        server.docker("swarm", "leave", "--force")
+
+        assert "restore --swarm" in server.sampan("restore").stdout
+        assert not (server.home / "data/swarm/state.json").exists()
+        server.sampan("restore", "--swarm")
+        server.restart()
+        server.docker(*init, "--force-new-cluster", timeout=200)
+        assert eventually(lambda: "word" in server.docker("secret", "ls", check=False).stdout)
+        server.docker("swarm", "leave", "--force")
