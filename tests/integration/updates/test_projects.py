@@ -108,6 +108,16 @@ def test_rollback_with_data_undoes_an_automatic_migration(engine, registry, tmp_
     assert [line for line in shop.read_log() if "two" in line] == []
 
 
+def test_rollback_with_data_after_a_plain_one_returns_only_the_data(engine, registry, tmp_path):
+    shop = Shop(engine, registry, tmp_path, "latest", "digest", snapshot="true")
+    shop.release("latest", "two")
+    shop.await_status("up to date", "worker two mine")
+    shop.compose("rollback")
+    shop.compose("rollback", "--with-data")
+    assert "two" not in engine.docker("exec", "p-web-1", "cat", "/main").stdout
+    assert [line for line in shop.read_log() if "two" in line] == []
+
+
 def test_a_project_is_updated_in_order_and_a_rollback_bans_the_release(engine, registry, tmp_path):
     shop = Shop(engine, registry, tmp_path, "latest", "digest")
     proxy = engine.read_state("p-proxy-1")["StartedAt"]

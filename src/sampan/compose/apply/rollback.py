@@ -22,8 +22,8 @@ def group_by_service(change: Json) -> dict[str, Json]:
 class Rollback:
     """One rollback of the `names`, by default of the last change. Creation raises NotFound.
 
-    `versions` has the former container of each service that is replaced. After a failed update the
-    old one still runs, and `with_data` returns only the data.
+    `versions` has the former container of each service that is replaced. After a failed update, or
+    after a rollback, the old one runs already, and `with_data` returns only the data.
     """
 
     def __init__(self, api: EngineApi, name: str, names: list[str], *, with_data: bool) -> None:
@@ -33,10 +33,12 @@ class Rollback:
         self._done = _list_replaced_before_kill(changes, present) if with_data else set()
         self._has_data = with_data and not self._done
         self._changes = _choose(changes[:-1] if self._done else changes, names, with_data=with_data)
+        undone = _map_undone(changes, self._changes) if self._has_data else {}
+        self._changes |= undone
         self.versions = {
             service: former
             for service, change in self._changes.items()
-            if (former := group_by_service(change).get(service))
+            if service not in undone and (former := group_by_service(change).get(service))
         }
         self._chosen = [one for each in self._changes for one in present if one.service == each]
         self.replaced = [one for one in self._chosen if one.service in self.versions]
@@ -112,6 +114,19 @@ def _choose(changes: list[Json], names: list[str], *, with_data: bool) -> dict[s
     if unknown := [name for name in names if name not in last]:
         raise NotFound(f"nothing to roll back: no change of service {unknown[0]} is in the history")
     return {name: last[name] for name in names or _list_services(changes[-1], with_data=with_data)}
+
+
+def _map_undone(changes: list[Json], chosen: dict[str, Json]) -> dict[str, Json]:
+    """Return, for each service whose chosen change is a rollback, the change that it has undone."""
+    undone = {}
+    for service, last in chosen.items():
+        own = [change for change in changes if service in group_by_service(change)]
+        updates = [change for change in own if change["Command"] != "rollback"]
+        if updates and last is own[-1]:
+            rollbacks = len(own) - 1 - own.index(updates[-1])
+            if rollbacks % 2:  # a second rollback undoes the first
+                undone[service] = updates[-1]
+    return undone
 
 
 def _make_request(former: Json, container: ObservedContainer, present: Json) -> Json:
