@@ -23,7 +23,7 @@ _ONE_AT_A_TIME = "backup test lose"
 _TIDY = "test ! -e /flags/job && cat /flags/number >>/ledger/records"
 
 
-@rule(rivals=f"revert rollback snapshot {REMOVERS}")
+@rule(rivals=f"revert rollback restore snapshot {REMOVERS}", points="held-still")
 def snapshot(turn):
     year, name = turn.year, f"kept-{turn.year.customers.take_number()}"
     words = ("volume", "snapshot", "--pause", "shop_data", name)
@@ -37,7 +37,7 @@ def snapshot(turn):
     turn.sequels += [note] * is_done
 
 
-@rule(rivals=CHANGERS)
+@rule(rivals=f"{CHANGERS} guest snapshot", points="request 2, request 3, setting-back, starting")
 def revert(turn):
     """Stop the database, return its volume to the last snapshot, and start it."""
     name, container = next(reversed(turn.year.snapshots), None), CONTAINERS[DB]
@@ -58,7 +58,11 @@ def revert(turn):
         turn.effects[DB].append(effect if is_done else perhaps(effect))
 
 
-@rule("good, good, good, failing", rivals=f"stop restart crash revert {REMOVERS} {_ONE_AT_A_TIME}")
+@rule(
+    "good, good, good, failing",
+    rivals=f"stop restart crash revert {REMOVERS} {_ONE_AT_A_TIME}",
+    points="held-still, held-still 2, request 2, request 3, request 5",
+)
 def backup(turn, quality):
     """Make a backup; a failing one has a dump that fails."""
     year, flag = turn.year, turn.server.files / "flags/dump"
@@ -99,11 +103,11 @@ def _expect_outcome(turn, subject, is_done, cause):
     is_sure = not turn.is_beside("kill lose " + (_ONE_AT_A_TIME if subject != JOB else "job"))
     is_sure |= is_done and turn.is_beside("kill")
     turn.lasting[subject] = {not is_done} if is_sure else {True, False}
-    if not is_done and not (was_open and is_sure):
-        turn.expect_alerts(subject, is_sure=is_sure, cause=cause)
+    if not is_done:  # an open problem is told again only if it fails in other words
+        turn.expect_alerts(subject, is_sure=is_sure and not was_open, cause=cause)
 
 
-@rule(rivals=f"prune {_ONE_AT_A_TIME}")
+@rule(rivals=f"prune restore {_ONE_AT_A_TIME}", points="starting, starting 2, removing, request 3")
 def test(turn):
     if turn.year.saved:
         words = ("backup", "test", "--from", *turn.server.repository)
@@ -128,7 +132,11 @@ def lose_machine(year):
     return left
 
 
-@rule(rivals=f"{CHANGERS} {_ONE_AT_A_TIME} job")
+@rule(
+    rivals=f"{CHANGERS} {_ONE_AT_A_TIME} job",
+    apart="guest host",
+    points="request 2, request 4, request 6, starting, starting 2",
+)
 def lose(turn):
     """Restore the last complete backup on the empty engine; if that fails, do it once more."""
     year, server, saved = turn.year, turn.server, turn.year.saved
@@ -141,7 +149,7 @@ def lose(turn):
     is_done, _ = turn.run(*words)
     is_mixed = turn.is_beside("up update down undo")
     if not is_done and turn.has_rival and not turn.is_beside("lose"):
-        year.others_done.wait()
+        turn.await_other()
         with year.restarting:
             is_done, _ = turn.run(*words)
         turn.claim(is_done or is_mixed, "an interrupted restore can be run again")
@@ -182,7 +190,7 @@ def create_jobs(server, image):
         assert status == 0, said
 
 
-@rule("good, good, failing", rivals="job lose")
+@rule("good, good, failing", rivals="job lose", points="starting, request 2")
 def job(turn, quality):
     """Run the job that adds a number to its ledger."""
     year, flags = turn.year, turn.server.files / "flags"

@@ -17,17 +17,20 @@ from bench.reliability.year.model import ABSENT, RUNNING, STOPPED, Content, Stat
 from bench.reliability.year.server import read_records
 from bench.reliability.year.services import (
     CONTAINERS,
+    DATA_SUBJECTS,
     DB,
     DOMAINS,
     LEVELS,
     NOTES,
+    OUTSIDER,
     PORTS,
     SOCKET,
     STORES,
     SUBJECTS,
     WEB,
+    asks_for_set_back,
 )
-from bench.reliability.year.turn import Alerts
+from bench.reliability.year.turn import Alerts, await_calmly
 from integration.harness import PATIENCE
 from integration.internet.test_sockets import ask, read_level
 
@@ -43,14 +46,18 @@ class Sight:
         self.container, self.folder = found["Id"][:12] if found else "", None
         if service == DB and (volume := server.find("/volumes/shop_data")):
             self.folder = Path(volume["Mountpoint"])
-        elif service == NOTES and (server.files / "appdata/notes").exists():
-            self.folder = server.files / "appdata/notes"
+        elif service == NOTES and server.notes.exists():
+            self.folder = server.notes
         self.records = read_records(self.folder) if self.folder else frozenset()
         self.state = State(
             (RUNNING if found["State"]["Running"] else STOPPED) if found else ABSENT,
             server.registry.versions[found["Image"]] if found else None,
             Content(self.records) if self.folder else None,
         )
+
+    def list_marks(self):
+        """Return the names of the files that broken versions have left in the data."""
+        return {mark.name for mark in self.folder.glob("spoilt-*")} if self.folder else set()
 
     @property
     def should_answer(self):
@@ -96,27 +103,42 @@ def check_states(step):
         is_loss = possible and not any(
             one.data is None or one.data.needed <= sight.records for one in possible
         )
-        law = "no confirmed record is lost" if is_loss else "a command's status tells the truth"
+        law = "nobody's write is lost" if is_loss else "a command's status tells the truth"
         yield f"{law}: {service} is {sight.state}, but may be {sorted(possible, key=str)}"
 
 
 def check_new_records(step):
-    """The records that were confirmed during the step are live. Those that a command was asked to
-    drop, or that a version took whose update was then undone, must at least be kept.
+    """Nobody's write is lost unless a command asked for it: the step's records are live.
+
+    Those that a command was asked to drop must at least be kept in a copy. So must those that a
+    version took whose update was then undone, and with `snapshot: true` those of the host.
     """
-    copies = {folder: read_records(folder) for folder in step.copies}
+    copies = {str(folder): read_records(folder) for folder in step.copies}
     for store in STORES:
-        sight, memory = step.sights[store], step.year.memory[store]
-        ends_s = [one.ended_s for one in step.turns if store in one.drops]
         for record in step.year.customers.written[store]:
-            places = [str(folder) for folder, some in copies.items() if record.number in some]
-            is_undone = record.container not in {memory.container, sight.container}
-            is_kept = any("/replaced-" in one for one in places) and is_undone
-            # Of two rollbacks, only the second one's replaced content stays.
-            is_kept |= (bool(places) or len(ends_s) > 1) and record.sent_s < max(ends_s, default=0)
-            if record.number not in sight.records and not is_kept:
-                yield f"no confirmed record is lost: {store} lacks {record}, which is in {places}"
+            places = [folder for folder, records in copies.items() if record.number in records]
+            is_live = record.number in step.sights[store].records
+            if not is_live and not _may_be_dropped(step, store, record, places):
+                yield f"nobody's write is lost: {store} lacks {record}, which is in {places}"
                 break
+
+
+def _may_be_dropped(step, store, record, places):
+    ends_s = [turn.ended_s for turn in step.turns if store in turn.drops]
+    if record.sent_s < max(ends_s, default=0):
+        # Of two rollbacks, only the second one's replaced content stays.
+        return bool(places) or len(ends_s) > 1
+    is_set_back = any("/replaced-" in place for place in places)
+    if record.container == OUTSIDER or not is_set_back:
+        return False
+    if store == NOTES and not any(
+        asks_for_set_back(state.version.line) for state in step.seen[NOTES]
+    ):
+        return False
+    return record.container not in {step.year.memory[store].container, step.sights[store].container}
+
+
+def check_ledger(step):
     lines = (step.year.server.files / "ledger/records").read_text() if step.year.ledger else ""
     numbers = list(map(int, lines.split()))
     if step.year.ledger - set(numbers) or len(set(numbers)) < len(numbers):
@@ -124,17 +146,21 @@ def check_new_records(step):
 
 
 def check_writers(step):
-    """At most one version writes to a volume, and a failed update undoes what it wrote."""
+    """At most one version writes to a volume, and a failed update undoes its writes or says so."""
     for folder in step.copies:
         if (folder / "clash").exists():
             yield f"at most one version writes to a volume: {folder / 'clash'}"
     for store in STORES:
         sight, memory = step.sights[store], step.year.memory[store]
-        marks = {one.name for one in sight.folder.glob("spoilt-*")} if sight.folder else set()
-        if any(one.version.is_broken for one in step.seen[store]):
-            memory.spoilt |= marks
-        if marks - memory.spoilt:
-            yield f"a failed update undoes what it wrote: {store} has {marks - memory.spoilt}"
+        marks = sight.list_marks() - memory.spoilt
+        is_reported = store in step.year.data_problems
+        if (marks or is_reported) and not step.may_leave_data(store):
+            yield f"a failed update undoes what it wrote: {store} has {marks or 'a problem'}"
+        has_run = any(state.version.is_broken for state in step.seen[store])
+        if marks and not (is_reported or has_run or sight.container != memory.container):
+            yield f"data that a failed update left are an open problem: {store} has {marks}"
+        memory.spoilt |= marks
+        memory.last_marks = marks
 
 
 def check_answers(step):
@@ -238,25 +264,35 @@ def check_alerts(step):
     for subject in (BACKUP, RESTORE_TEST, JOB):
         said = [one.lasting[subject] for one in step.turns if subject in one.lasting]
         may_be_open[subject] = set().union(*said) or {subject in year.open_problems}
+    # With so short a calm time any pause is an outage; it must end when the site answers again.
+    expected["the proxy"] = Alerts(0, 3)
+    for service, domain in DOMAINS.items():
+        expected[f"site {domain}"] = Alerts(0, 3)
+        if not step.sights[service].should_answer:
+            may_be_open[f"site {domain}"] = {True, False}
     broken = {SUBJECTS[one.service] for one in step.sights.values() if _is_broken(one)}
+    for store in STORES:
+        if step.may_leave_data(store):
+            expected[DATA_SUBJECTS[store]] = expected[DATA_SUBJECTS[store]].add(Alerts(0, 2))
+        if store in year.data_problems:  # these alerts are counted after the owner's set-back
+            broken |= {SUBJECTS[store], DATA_SUBJECTS[store]}
 
     def find_fault():
         status = server.call("GET", "/sampan/status")
-        shown = {one["Subject"] for one in status["Problems"] if year.heeds(one["Subject"])}
-        problems, resolved = year.read_inbox()
-        told = {subject for subject in problems if len(problems[subject]) > resolved[subject]}
-        for subject in {*shown, *told, *expected, *may_be_open, *problems} - broken:
+        shown = set(filter(year.heeds, (problem["Subject"] for problem in status["Problems"])))
+        problems, unresolved = year.read_inbox()
+        for subject in {*shown, *expected, *may_be_open, *problems} - broken:
             new = problems[subject][year.alerted[subject] :]
             if not expected[subject].least <= len(new) <= expected[subject].most:
                 return f"one alert for each problem: {subject} had {new}, not {expected[subject]}"
             if (subject in shown) not in may_be_open.get(subject, {False}):
                 return f"status shows the open problems: {subject}: {status['Problems']}"
-            if len(problems[subject]) - resolved[subject] != (subject in shown):
-                return f"an alert has one end: {subject} had {problems[subject]}, {resolved}"
+            if (subject in unresolved) != (subject in shown):
+                return f"an alert has one end: {subject} had {problems[subject]}, {unresolved}"
         year.open_problems = shown
         return ""
 
-    if not eventually(lambda: not find_fault() or time.sleep(0.2), LIMIT_S):
+    if not await_calmly(lambda: not find_fault(), LIMIT_S):
         yield find_fault() or "alerts come in time"
         return
     problems, _ = year.read_inbox()
@@ -264,11 +300,13 @@ def check_alerts(step):
     for subject, alerts in expected.items():
         if alerts.cause and alerts.least == alerts.most and not step.has_rule("clock"):
             said = server.run("sampan", "why", subject)[1]
-            if not re.search(alerts.cause, said.partition("\n")[0]):
+            lines = [line for line in said.splitlines() if line and not line.startswith("site ")]
+            if not re.search(alerts.cause, lines[0]):
                 yield f"why names the cause: {alerts.cause!r} isn't the headline of\n{said}"
-    if any(one.most for one in expected.values()) and not (broken or year.is_aged):
+    if any(alerts.least for alerts in expected.values()) and not (broken or year.is_aged):
         status, said = server.run("sampan", "status")
-        if status != bool(year.open_problems):
+        is_lasting = year.open_problems & {BACKUP, RESTORE_TEST, JOB}
+        if (status == 0) != said.startswith("All is well") or (is_lasting and not status):
             yield f"status fails while a problem is open: it has {status} for\n{said}"
 
 
@@ -278,8 +316,8 @@ def _is_broken(sight):
 
 def list_faults(step):
     """Return what is wrong by the first law that is broken."""
-    laws = [check_log, check_writers, check_states, check_new_records, check_answers]
-    laws += [check_releases, check_schedule]
+    laws = [check_log, check_writers, check_states, check_new_records, check_ledger]
+    laws += [check_answers, check_releases, check_schedule]
     laws += [] if step.year.server.is_old else [check_sockets, check_firewall, check_alerts]
     with suppress(StopIteration):
         return next(found for law in laws if (found := list(law(step))))

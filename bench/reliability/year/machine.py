@@ -2,7 +2,8 @@
 takes them, and the laws are checked after each.
 
 An engine lives for at most `YEAR_STEPS`, so that a broken law comes with a short list of steps.
-Timing differs from run to run, so nothing is shrunk: `--replay` takes the list, or any part of it.
+Two rules meet at a stopping point (step.py), but what follows still differs from run to run.
+So nothing is shrunk: `--replay` takes the list, or any part of it.
 """
 
 import logging
@@ -17,22 +18,43 @@ from hypothesis import strategies as st
 
 from bench.reliability.outcome import Outcome
 from bench.reliability.year.server import YearServer
-from bench.reliability.year.services import NOTES
-from bench.reliability.year.turn import RULES
-from bench.reliability.year.year import Step, Year
+from bench.reliability.year.services import DB, NOTES, WEB
+from bench.reliability.year.step import Step
+from bench.reliability.year.turn import RULES, can_meet
+from bench.reliability.year.year import Year
 
 log = logging.getLogger(__name__)
 
 YEAR_STEPS = 50
-_FREQUENT = ["kill", "update", "release"] * 4 + ["backup", "rollback"] * 2 + ["prune"]
-_BRIEF = {"write", "kill", "clock", "crash", "firewall"}
+_FREQUENT = ["kill", "update", "release"] * 4 + ["backup", "rollback", "guest"] * 2 + ["prune"]
+_VISITORS = {"crash", "stop"}  # tell more as the second rule
+_TOO_NEW = {"firewall", "restore"}  # for the oldest release
 
 
 def _list_forms(server, name):
     """Return the rule's words with each of its arguments, as far as the engine has the feature."""
-    found = [(name, *form) for form in RULES[name].forms]
-    lacking = [("firewall",), ("rollback", NOTES)] * server.is_old
-    return [words for words in found if words[:1] not in lacking and words[:2] not in lacking]
+    forms = [(name, *form) for form in RULES[name].forms]
+    if not server.is_old:
+        return forms
+    return [
+        words for words in forms if name not in _TOO_NEW and not {"rollback", NOTES} <= {*words}
+    ]
+
+
+def _list_points(words):
+    """Return the points that a rule with these arguments may come to."""
+    missed = set() if "broken" in words else {"undoing", "set-back"}
+    if "broken" in words:
+        missed |= {"committing", "switched"}
+    elif words[0] in {"update", "release"} or (words[0] == "rollback" and "with-data" not in words):
+        missed.add("setting-back")
+    if WEB in words and "with-data" not in words:
+        missed |= {"stopped", "setting-back"}
+    elif words[0] in {"update", "release"} and DB in words:
+        missed.add("held-still")
+    if words[:2] == ("update", NOTES):  # the owner removes it, and runs another
+        return [("removing",), ("starting",), ("request", "2"), ("request", "3")]
+    return [place for place in RULES[words[0]].points if place[0] not in missed]
 
 
 def define_machine(server, take):
@@ -41,17 +63,27 @@ def define_machine(server, take):
     Its rules depend on nothing that the engine answers, so a seed always means the same steps.
     """
     forms = {name: some for name in RULES if (some := _list_forms(server, name))}
+    del forms["set-back"]  # only when `status` asks for it
 
     @st.composite
     def draw_step(draw, name):
         words = draw(st.sampled_from(forms[name]))
         if draw(st.integers(0, 3)) == 3:
             return Step(words)
-        others = forms[draw(st.sampled_from([*forms, *_FREQUENT]))]
-        near = [one for one in others if one[1:2] == words[1:2]]  # on the same service
-        other = draw(st.sampled_from(near * 3 + others))
-        pair = (other, words) if name in _BRIEF else (words, other)
-        return Step(*pair, draw(st.sampled_from(range(0, 100, 5))))
+        partners = {key: [rival for rival in forms[key] if can_meet(words, rival)] for key in forms}
+        names = [key for key in [*forms, *_FREQUENT] if partners[key]]
+        others = partners[draw(st.sampled_from(names))]
+        near = [other for other in others if other[1:2] == words[1:2]]  # on the same service
+        pair = [words, draw(st.sampled_from(near * 3 + others))]
+        if not _list_points(words) or (name in _VISITORS and _list_points(pair[1])):
+            pair.reverse()
+        points = _list_points(pair[0])
+        if pair[1][0] == "host":  # nobody can keep it from opening a file after the engine's look
+            points = [place for place in points if place != ("setting-back",)]
+        if not points or draw(st.integers(0, 9)) == 9:
+            return Step(*pair)
+        point, *visit = draw(st.sampled_from(points))
+        return Step(*pair, point, *map(int, visit))
 
     def define_rule(name):
         def apply(_machine, step):
@@ -101,6 +133,7 @@ def _live(server, outcome, title, take_steps):
     steps = [one for one in year.lines if not one.startswith("#")]
     outcome.figures["steps"] += len(steps) or 1  # the first `up` has failed
     outcome.figures["of these, two rules at once"] += sum("&" in one for one in steps)
+    outcome.figures["of these, met at a stopping point"] += year.meetings.total()
     outcome.figures["further steps, which mend or start services"] += len(year.lines) - len(steps)
     outcome.figures["engines"] += 1
     log.info("%s: %d steps, %s", title, len(steps), "a law is broken" if year.faults else "good")

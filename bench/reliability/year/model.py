@@ -105,6 +105,7 @@ class Memory:
         self.told, self.doubted = set(), set()  # broken releases that had their alert, or may have
         self.trashed = []  # contents, the newest last
         self.spoilt = set()  # the marks of broken versions that nobody promised to undo
+        self.last_marks = set()  # those of the last step
 
 
 class SavedBackup(NamedTuple):

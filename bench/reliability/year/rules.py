@@ -32,23 +32,26 @@ from bench.reliability.year.services import (
     describe_notes,
     describe_shop,
 )
-from bench.reliability.year.turn import rule
+from bench.reliability.year.turn import await_calmly, rule
 
 STOP, START = move({RUNNING: STOPPED}), move({STOPPED: RUNNING})
 REMOVE = change(phase=ABSENT)
 REMOVERS = "down prune undo lose"
-CHANGERS = f"up update release rollback stop restart crash revert {REMOVERS}"
+CHANGERS = f"up update release rollback stop restart crash revert rename restore {REMOVERS}"
 EACH = "web, db, notes"
+_REPLACING = "planned, created, stopped, starting, on-trial, committing, switched, removing"
+_UPDATING = f"{_REPLACING}, held-still, on-trial, undoing, setting-back, set-back"
+_REQUESTS = "request, request 2, request 3"
 
 
-@rule()
+@rule(points="")
 def write(turn):
     """Write a burst of records; the customers write a few in every step."""
     for store in STORES * 5:
         turn.year.customers.write(store)
 
 
-@rule("shop, notes", rivals=CHANGERS)
+@rule("shop, notes", rivals=CHANGERS, points=f"{_REQUESTS}, starting, starting 2")
 def up(turn, target):
     if target == "shop":
         _apply_file(turn, {})
@@ -59,7 +62,11 @@ def up(turn, target):
         turn.effects[NOTES].append(START if is_done else perhaps(START))
 
 
-@rule("web good, db good, web broken, db broken, notes good", rivals=CHANGERS)
+@rule(
+    "web good, db good, web broken, db broken, notes good",
+    rivals=CHANGERS,
+    points=f"{_UPDATING}, request 2",
+)
 def update(turn, service, quality):
     """Name a new line in the Compose file and apply it, or run another lone container."""
     version = turn.server.registry.publish(service, is_broken=quality == "broken")
@@ -124,29 +131,39 @@ def _converge(turn, service, is_done, said):
     return apply
 
 
-@rule("web good, db good, notes good, web broken, db broken, notes broken")
+@rule("web good, db good, notes good, web broken, db broken, notes broken", points=_UPDATING)
 def release(turn, service, quality):
     """Publish the next version of the service's line, and wait for the automatic update."""
     line = turn.before[service].version.line
     turn.server.registry.publish(service, line, is_broken=quality == "broken")
 
     def is_over():
-        time.sleep(0.3)
         with suppress(OSError, HTTPException, AssertionError):  # the daemon is away
             return not turn.year.list_awaited(service)
 
-    eventually(is_over, 30)
+    await_calmly(is_over, 30)
 
 
-@rule(f"{EACH}, web with-data, db with-data, notes with-data", rivals=CHANGERS)
+@rule(
+    f"{EACH}, web with-data, db with-data, notes with-data",
+    rivals=f"{CHANGERS} guest host",
+    points=f"{_REPLACING}, setting-back, setting-back, request 2, request 3",
+)
 def rollback(turn, service, with_data=""):
-    year, memory = turn.year, turn.year.memory[service]
-    store, flags = NOTES if service == NOTES else DB, ["--with-data"] * bool(with_data)
+    roll_back(turn, service, service, with_data=bool(with_data))
+
+
+def roll_back(turn, service, name, *, with_data=False):
+    """Roll back a service, which the command knows as `name`."""
+    year = turn.year
+    memory = year.memory[service]
+    store = NOTES if service == NOTES else DB
+    flags = ["--with-data"] if with_data else []
     head = ("sampan", "updates") if service == NOTES else ("compose",)
     is_due = memory.can_roll_back and (memory.has_snapshot or not with_data)
     is_due &= not year.is_aged and turn.before[store].phase == RUNNING
-    is_done, said = turn.run(*head, "rollback", *flags, service, may_fail=not is_due)
-    is_crossed = turn.is_beside("up update release rollback undo lose")
+    is_done, said = turn.run(*head, "rollback", *flags, name, may_fail=not is_due)
+    is_crossed = turn.is_beside("up update release rollback rename restore undo lose")
 
     def replace(state):
         meanwhile = year.list_meanwhile(service) if is_crossed else set()
@@ -166,8 +183,8 @@ def rollback(turn, service, with_data=""):
         effects = [*((one, STOP) for one in users), (store, return_data), *effects, (store, START)]
     elif not is_done and turn.before[service].phase != RUNNING:
         effects.append((service, STOP))
-    for name, effect in effects:
-        turn.effects[name].append(effect if is_done else perhaps(effect))
+    for affected, effect in effects:
+        turn.effects[affected].append(effect if is_done else perhaps(effect))
     if any(one.is_broken for one in memory.formers | year.list_meanwhile(service)):
         turn.expect_alerts(SUBJECTS[service], is_sure=False)
 
@@ -180,7 +197,7 @@ def rollback(turn, service, with_data=""):
     turn.sequels.append(note_ban)
 
 
-@rule(EACH, rivals=REMOVERS)
+@rule(EACH, rivals=f"rename {REMOVERS}")
 def stop(turn, service):
     is_absent = turn.before[service].phase == ABSENT
     is_done, _ = turn.run("docker", "stop", CONTAINERS[service], may_fail=is_absent)
@@ -189,14 +206,14 @@ def stop(turn, service):
         turn.expect_alerts(SUBJECTS[service], is_sure=False, cause="was stopped .*docker", most=0)
 
 
-@rule(EACH, rivals=REMOVERS)
+@rule(EACH, rivals=f"rename {REMOVERS}", points="starting")
 def restart(turn, service):
     is_absent = turn.before[service].phase == ABSENT
     is_done, _ = turn.run("docker", "restart", CONTAINERS[service], may_fail=is_absent)
     turn.effects[service] += [STOP, START] if is_done else [perhaps(STOP), perhaps(START)]
 
 
-@rule(EACH)
+@rule(EACH, points="starting")
 def crash(turn, service):
     """Make the program exit with an error; its restart policy brings it back."""
 
@@ -217,7 +234,11 @@ def crash(turn, service):
         turn.sequels.append(lambda *_: turn.year.excuse_releases(service))
 
 
-@rule("shop, notes", rivals=f"up update rollback {REMOVERS}")
+@rule(
+    "shop, notes",
+    rivals=f"up update rollback guest restore {REMOVERS}",
+    points=f"{_REQUESTS}, request 4, request 5, removing, removing 2",
+)
 def down(turn, target):
     """Remove the project with its volume, or the lone container."""
     if target == NOTES:
@@ -242,11 +263,11 @@ def _if_absent(effect):
     return lambda state: effect(state) if state.phase == ABSENT else [state]
 
 
-@rule("system, volumes", rivals="prune")
+@rule("system, volumes", rivals="prune", points=f"{_REQUESTS}, request 4, removing")
 def prune(turn, kind):
     if kind == "volumes":
         turn.run("docker", "volume", "prune", "-af")
-        if turn.before[DB].phase == ABSENT or turn.is_beside(REMOVERS + " up update"):
+        if turn.before[DB].phase == ABSENT or turn.is_beside(REMOVERS + " up update guest"):
             turn.drops.add(DB)
             turn.effects[DB].append(perhaps(_if_absent(change(data=None))))
         return
@@ -260,7 +281,10 @@ def prune(turn, kind):
             turn.claim(not (is_unused and is_listed), f"a prune removes the images of {service}")
 
 
-@rule(rivals=f"up update release rollback {REMOVERS}")
+@rule(
+    rivals=f"up update release rollback guest restore {REMOVERS}",
+    points="request, removing, starting",
+)
 def undo(turn):
     year = turn.year
     is_due = year.is_undo_due and not year.is_aged
@@ -299,7 +323,7 @@ def _bring_back(memory, year, service):
     return apply
 
 
-@rule("20, -20, 3600, -3600, 200000, 3500000, 0")
+@rule("20, -20, 3600, -3600, 200000, 3500000, 0", points="")
 def clock(turn, seconds):
     """Set the engine's time of day so many seconds after the true one."""
     turn.year.is_aged |= int(seconds) > 3600
@@ -308,7 +332,7 @@ def clock(turn, seconds):
         turn.server.clock.set_ahead(int(seconds))
 
 
-@rule("KILL, KILL, KILL, TERM")
+@rule("KILL, KILL, KILL, TERM", points="")
 def kill(turn, name):
     with turn.year.restarting:
         turn.server.restart(signal.Signals[f"SIG{name}"])
@@ -316,7 +340,7 @@ def kill(turn, name):
             turn.year.clock_set_s = 0
 
 
-@rule("open, close")
+@rule("open, close", points="")
 def firewall(turn, wish):
     with turn.year.writing:
         turn.server.shell(f"ufw {'delete ' * (wish == 'close')}allow {GUARDED_PORT}/tcp")

@@ -26,11 +26,12 @@ from integration.backup.scenes import make_repository
 from integration.clocks.stepped import SteppedClock
 from integration.harness import PATIENCE, SAMPAN, docker_cli
 from integration.internet.servers import Server
+from integration.points.holds import StoppingPoints
 from integration.recorder.inbox import Inbox
 from released.versions import find_program
 
 _ROOT_CERTIFICATE = "data/domains/caddy/storage/pki/authorities/local/root.crt"
-_NO_VOLUMES = {"snapshots", "content", "containers", "backup"}  # in the data root
+_NO_VOLUMES = {"snapshots", "content", "containers"}  # in the data root
 
 
 class YearServer(Server):
@@ -43,10 +44,13 @@ class YearServer(Server):
         new = () if self.is_old else ("--publish-mode", "firewall", "--recorder", "calm=2s")
         super().__init__("--update-interval", "1s", *new)
         self.client_program = find_program(commit) if commit else SAMPAN
-        self.clock = SteppedClock(self.home, self.client_program)
+        self.points = None if commit else StoppingPoints(self.home)
+        daemon = self.points.program if self.points else self.client_program
+        self.clock = SteppedClock(self.home, daemon)
         self.command = (str(self.clock.program),)
         self.files = self.home / "srv"  # the owner's, which are lost with the machine
         self.project = self.files / "alice/shop"
+        self.notes = self.files / "appdata/notes"
         self._trust = None
 
     def __enter__(self):
@@ -128,7 +132,8 @@ class YearServer(Server):
         for root in (self.home / "data", self.files):
             for folder, inner, names in os.walk(root):
                 inner[:] = set(inner) - _NO_VOLUMES if folder == str(root) else inner
-                found += [Path(folder)] * ("writer" in names)
+                if "writer" in names or "records" in names:
+                    found.append(Path(folder))
         return found
 
     # --- from the second machine ------------------------------------------------------------------

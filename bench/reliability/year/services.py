@@ -25,10 +25,13 @@ from integration.updates.test_automatic import Releasing
 WEB, DB, NOTES = SERVICES = "web", "db", "notes"
 STORES = DB, NOTES
 CONTAINERS = {WEB: "shop-web-1", DB: "shop-db-1", NOTES: "notes"}
+ALIASES = {service: f"renamed-{service}" for service in SERVICES}  # for the rule `rename`
+OUTSIDER = "outsider"  # wrote a record past the service, in a way that the engine can see
 SUBJECTS = {WEB: "shop/web", DB: "shop/db", NOTES: "notes"}  # of alerts
+DATA_SUBJECTS = {store: f"data of {SUBJECTS[store]}" for store in STORES}  # left by a failed update
 PORTS = {WEB: 8080, DB: 8081, NOTES: 8082}
 GUARDED_PORT = 8090  # web's second one, which the firewall opens and closes
-DOMAINS = {WEB: "shop.localhost", NOTES: "notes.localhost"}
+DOMAINS = {WEB: "shop.internal", NOTES: "notes.internal"}
 LEVELS = {WEB: "restart", NOTES: "discover"}
 SOCKET = "/var/run/docker.sock"
 
@@ -141,10 +144,17 @@ def describe_shop(server, lines):
     return json.dumps({"x-sampan": {"update": "rolling"}, "services": services, **shared})
 
 
+def asks_for_set_back(line):
+    """Tell whether the owner lets a failed update set back the bind mount of a line of `notes`."""
+    return line % 2 == 1
+
+
 def describe_notes(server, line):
     """Return the words of `run` for the lone container."""
     words = [f"--label={key}={value}" for key, value in _label(NOTES).items()]
-    words += ["-v", f"{server.files}/appdata/notes:/data", "-v", f"{SOCKET}:{SOCKET}"]
+    if asks_for_set_back(line):
+        words.append("--label=org.sampan.update.snapshot=true")
+    words += ["-v", f"{server.notes}:/data", "-v", f"{SOCKET}:{SOCKET}"]
     words += ["-p", f"{PORTS[NOTES]}:80", "--restart", "unless-stopped", "--name", NOTES]
     return ["run", "-d", *words, server.registry.name_image(NOTES, line)]
 
@@ -180,16 +190,24 @@ class Customers:
             thread.join()
 
     def _repeat(self, work):
-        while not self._over.wait(0.25):
+        pause_s = 0.25
+        while not self._over.wait(pause_s):
             work()
+            pause_s = min(pause_s * 1.15, 1)  # on a busy machine they would slow a step further
 
     def take_number(self):
         return next(self._numbers)
 
+    def begin_record(self):
+        return self.take_number(), time.monotonic()
+
+    def confirm(self, store, number, sent_s, writer):
+        self.written[store].append(Record(number, sent_s, writer))
+
     def write(self, store):
-        number, sent_s = self.take_number(), time.monotonic()
+        number, sent_s = self.begin_record()
         if container := self._server.fetch(PORTS[store], f"/cgi-bin/write?{number}"):
-            self.written[store].append(Record(number, sent_s, container))
+            self.confirm(store, number, sent_s, container)
 
     def _visit(self):
         try:

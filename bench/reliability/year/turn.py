@@ -2,33 +2,74 @@
 
 import math
 import shlex
+import threading
 import time
 from collections import defaultdict
 from collections.abc import Callable
 from typing import NamedTuple
 
 from bench.reliability.year.services import NOTES, SERVICES
+from integration.harness import PATIENCE
 
 RULES = {}
 
 
 class Rule(NamedTuple):
-    """`forms` are its possible arguments. Its commands may fail beside the rules in `rivals`."""
-
     act: Callable
-    forms: list
-    rivals: set
+    forms: list  # its possible arguments
+    rivals: set  # the rules beside which its commands may fail
+    apart: set  # the rules that never come beside it on the same project
+    points: list  # where its work can be held: (point,) or (point, visit); none if it is brief
 
 
-def rule(forms="", rivals=""):
-    """Enter a function in RULES. `forms` are separated by commas."""
+def rule(forms="", rivals="", *, apart="", points="request"):
+    """Enter a function in RULES. Commas separate the `forms`, and the `points`."""
 
     def enter(act):
-        found = [tuple(form.split()) for form in forms.split(",")]
-        RULES[act.__name__.replace("_", "-")] = Rule(act, found, {"kill", *rivals.split()})
+        RULES[act.__name__.replace("_", "-")] = Rule(
+            act=act,
+            forms=_split(forms),
+            rivals={"kill", *rivals.split()},
+            apart=set(apart.split()),
+            points=_split(points) if points else [],
+        )
         return act
 
     return enter
+
+
+def _split(text):
+    return [tuple(part.split()) for part in text.split(",")]
+
+
+def may_touch(words, other):
+    """Tell whether two rules with their arguments may concern the same project."""
+    own_project = _find_project(words)
+    other_project = _find_project(other)
+    return not (own_project and other_project) or own_project == other_project
+
+
+def _find_project(words):
+    if NOTES in words or words[0] == "host":
+        return NOTES
+    return "shop" if {*SERVICES, "shop"}.intersection(words) else ""
+
+
+def can_meet(words, other):
+    is_apart = other[0] in RULES[words[0]].apart or words[0] in RULES[other[0]].apart
+    return not (is_apart and may_touch(words, other))
+
+
+def await_calmly(condition, limit_s):
+    """Return whether a condition comes true in time. Looks ever less often, as looks cost time."""
+    deadline = time.monotonic() + limit_s * PATIENCE
+    pause_s = 0.2
+    while not condition():
+        if time.monotonic() > deadline:
+            return False
+        time.sleep(pause_s)
+        pause_s = min(pause_s * 1.5, 1)
+    return True
 
 
 class Alerts(NamedTuple):
@@ -48,27 +89,39 @@ class Turn:
     """`words` are the rule and its arguments; `other` are those of the rule beside it, if any."""
 
     def __init__(self, year, words, other=()):
-        self.year, self.server, self.words, self.other = year, year.server, words, other
-        self.before = {service: one.state for service, one in year.memory.items()}
+        self.year = year
+        self.server = year.server
+        self.words = words
+        self.other = other
+        self.before = {service: memory.state for service, memory in year.memory.items()}
         self.effects = defaultdict(list)  # by service
         self.alerts = defaultdict(Alerts)  # by subject
         self.lasting = {}  # by subject: whether its problem may be open afterwards, as a set
         self.drops = set()  # the stores whose records it was asked to drop
         self.sequels = []  # are called with the possible states on the way, and the final ones
-        self.faults, self.commands, self.ended_s = [], [], math.inf
+        self.strangers = set()  # the stores to which it wrote past their service
+        self.faults = []
+        self.commands = []
+        self.ended_s = math.inf
+        self.lets_go = threading.Event()  # a rule that is held for this one may go on
 
     def act(self):
-        RULES[self.words[0]].act(self, *self.words[1:])
-        self.ended_s = time.monotonic()
+        try:
+            RULES[self.words[0]].act(self, *self.words[1:])
+        finally:
+            self.ended_s = time.monotonic()
+            self.lets_go.set()
+
+    def await_other(self):
+        """Let the other rule go on, and wait until it has ended, or else waits here too."""
+        self.lets_go.set()
+        for turn in self.year.turns:
+            turn.lets_go.wait()
 
     def is_beside(self, names):
         """Tell whether the other rule is one of these, and may concern the same project."""
-        targets = {*SERVICES, "shop"}
-        projects = [
-            {one == NOTES for one in targets & {*each}} for each in (self.words, self.other)
-        ]
-        is_apart = all(projects) and projects[0] != projects[1]
-        return bool(self.other) and self.other[0] in names.split() and not is_apart
+        is_named = bool(self.other) and self.other[0] in names.split()
+        return is_named and may_touch(self.words, self.other)
 
     @property
     def has_rival(self):

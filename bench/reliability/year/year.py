@@ -1,14 +1,11 @@
 """One engine's life from its first `up` to its end, step by step, beside the model."""
 
 import threading
-import time
 import traceback
 from collections import Counter, defaultdict
-from concurrent.futures import ThreadPoolExecutor
-from typing import NamedTuple
 
-from bench.reliability.outcome import Outcome, check_whole, eventually
-from bench.reliability.year import laws
+from bench.reliability.outcome import Outcome, check_whole
+from bench.reliability.year import laws, outsider_rules  # noqa: F401 - enters its rules
 from bench.reliability.year.data_rules import create_jobs, lose_machine
 from bench.reliability.year.model import (
     ABSENT,
@@ -19,7 +16,9 @@ from bench.reliability.year.model import (
     explore,
 )
 from bench.reliability.year.services import (
+    ALIASES,
     CONTAINERS,
+    DATA_SUBJECTS,
     DB,
     GUARDED_PORT,
     NOTES,
@@ -27,50 +26,43 @@ from bench.reliability.year.services import (
     WEB,
     Customers,
     Version,
+    asks_for_set_back,
 )
-from bench.reliability.year.turn import RULES, Alerts, Turn
-
-_DURATIONS_S = defaultdict(lambda: 2.0)  # of the rules, as last measured
-
-
-class Step(NamedTuple):
-    """A rule with its arguments, and perhaps a second one, which begins after so many percent of
-    the first one's usual time. As text: `update db good & kill KILL at 40%`.
-    """
-
-    first: tuple
-    second: tuple = ()
-    percent: int = 0
-
-    def __str__(self):
-        second = f" & {' '.join(self.second)} at {self.percent}%" if self.second else ""
-        return " ".join(self.first) + second
-
-    @classmethod
-    def parse(cls, text):
-        first, _, rest = text.partition("&")
-        second, _, percent = rest.partition(" at ")
-        step = cls(tuple(first.split()), tuple(second.split()), int(percent.strip("% ") or 0))
-        for name, *form in filter(None, step[:2]):
-            if name not in RULES or tuple(form) not in RULES[name].forms:
-                raise ValueError(f"no rule {name} {' '.join(form)}")
-        return step
+from bench.reliability.year.step import Step, let_meet
+from bench.reliability.year.turn import Alerts, Turn, await_calmly
+from sampan.recorder.disks import DATA_DISK
+from sampan.recorder.machine import MACHINE, MEMORY
 
 
 class Year:
     """The model of one engine. `lines` tell its steps; `faults` are those of the last one."""
 
     def __init__(self, server):
-        self.server, self.customers, self.lines, self.faults = server, Customers(server), [], []
-        self.memory = {one: Memory(State(ABSENT, Version(1))) for one in SERVICES}
+        self.server = server
+        self.customers = Customers(server)
+        self.lines = []
+        self.faults = []
+        self.commands = []  # of the last step
+        self.turns = []  # of the present step
+        self.meetings = Counter()  # of two rules, by stopping point
+        self.memory = {service: Memory(State(ABSENT, Version(1))) for service in SERVICES}
         self.named_lines = defaultdict(set)  # by service: those that this step has asked for
-        self.snapshots, self.saved, self.ledger = {}, None, set()
-        self.open_problems, self.alerted = set(), Counter()
-        self.is_port_allowed = self.is_undo_due = self.is_testable = False
+        self.snapshots = {}
+        self.saved = None  # the last complete backup
+        self.ledger = set()
+        self.open_problems = set()
+        self.data_problems = {}  # the command for each store, after the last step
+        self.alerted = Counter()
+        self.is_port_allowed = False
+        self.is_undo_due = False
+        self.is_testable = False
         self.is_aged = False  # the clock was far ahead, so lifetimes may have ended
-        self.clock_set_s = self.clock_checked_s = 0
-        self.writing, self.restarting, self.job_turn = (threading.Lock() for _ in range(3))
-        self.others_done, self.host_socket, self.commands = threading.Event(), "", []
+        self.clock_set_s = 0
+        self.clock_checked_s = 0
+        self.writing = threading.Lock()
+        self.restarting = threading.Lock()
+        self.job_turn = threading.Lock()
+        self.host_socket = ""
         self._steps_down = 0
 
     def begin(self):
@@ -100,8 +92,10 @@ class Year:
         self.faults = self.faults or outcome.faults
 
     def take(self, step):
-        """Take a step. The owner then replaces broken versions, and in time starts what is down."""
+        """Take a step. The owner then mends what has failed, and in time starts what is down."""
         self._take(step)
+        for store in list(self.data_problems):
+            self._take(Step(("set-back", store)), "# ")
         for service, memory in self.memory.items():
             if memory.state.version.is_broken and memory.state.phase != ABSENT:
                 self._take(Step(("update", service, "good")), "# ")
@@ -136,9 +130,22 @@ class Year:
 
     def list_awaited(self, service=""):
         """Return the rows of `sampan updates` that announce an update."""
-        rows = self.server.call("GET", "/sampan/updates")
-        rows = [one for one in rows if not service or one["Name"] == CONTAINERS[service]]
-        return [one for one in rows if one["Status"].startswith("updat")]
+        for query in ("?ask=0", ""):  # the last answers cost less, and mostly tell already
+            rows = self.server.call("GET", f"/sampan/updates{query}")
+            if service:
+                names = {CONTAINERS[service], ALIASES[service]}
+                rows = [row for row in rows if row["Name"] in names]
+            if awaited := [row for row in rows if row["Status"].startswith("updat")]:
+                return awaited
+        return []
+
+    def read_data_problems(self):
+        """Return the commands that `status` gives for data that failed updates left, by store."""
+        problems = (
+            [] if self.server.is_old else self.server.call("GET", "/sampan/status")["Problems"]
+        )
+        commands = {problem["Subject"]: problem.get("Command") for problem in problems}
+        return {store: commands[key] for store, key in DATA_SUBJECTS.items() if key in commands}
 
     def has_trap(self, service):
         """Tell whether `up` may find a broken image under the tag of the service's line."""
@@ -149,17 +156,34 @@ class Year:
         self.memory[service].excused |= self.list_meanwhile(service)
 
     def heeds(self, subject):
-        """Caddy has the true clock, so its certificates look old to an engine that is far ahead."""
-        return not (self.is_aged and subject.startswith("certificate"))
+        """Tell whether the laws judge a subject's alerts.
+
+        The machine's memory and disks aren't this engine's doing. Caddy has the true clock, so its
+        certificates look old to an engine that is far ahead.
+        """
+        if subject in {MACHINE, MEMORY, DATA_DISK} or subject.startswith("disk "):
+            return False
+        return not (self.is_aged and "certificate" in subject)
 
     def read_inbox(self):
-        """Return the texts of the alerts and the number of their ends, by subject."""
-        problems, resolved = defaultdict(list), Counter()
-        for one in {one["id"]: one for one in list(self.server.inbox.messages)}.values():
-            if self.heeds(one["subject"]) and one["event"] == "problem":
-                problems[one["subject"]].append(one["text"].partition("\n")[0])
-            resolved[one["subject"]] += one["event"] == "resolved"
-        return problems, resolved
+        """Return the texts of the alerts by subject, and the subjects whose last one has no end.
+
+        A reminder isn't counted. Raises AssertionError for an end that follows no alert.
+        """
+        problems = defaultdict(list)
+        unresolved = set()
+        messages = {message["id"]: message for message in list(self.server.inbox.messages)}
+        for message in messages.values():
+            subject = message["subject"].replace(ALIASES[NOTES], NOTES)
+            if not self.heeds(subject) or ": still open: " in message["title"]:
+                continue
+            if message["event"] == "resolved":
+                assert subject in unresolved, f"an alert has one end: {message}"
+                unresolved.remove(subject)
+            elif message["event"] == "problem":
+                problems[subject].append(message["text"].partition("\n")[0])
+                unresolved.add(subject)
+        return problems, unresolved
 
 
 class StepRun:
@@ -179,16 +203,22 @@ class StepRun:
 
     def carry_out(self):
         """Run the rules, wait until the engine is at rest, and return what is wrong."""
-        year, (first, second, _) = self.year, self.step
+        year = self.year
+        first = self.step.first
+        second = self.step.second
         if year.saved and "lose" in first + second:
             year.alerted.clear()
             if left := lose_machine(year):
                 return [f"nothing is left in the kernel: {left}"]
         year.named_lines.clear()
-        self.turns = [Turn(year, first, second), *[Turn(year, second, first)] * bool(second)]
+        self.turns.append(Turn(year, first, second))
+        if second:
+            self.turns.append(Turn(year, second, first))
+        year.turns = self.turns
         with year.customers:
-            self._act()
-            is_calm = eventually(self._is_at_rest, laws.LIMIT_S * 2)
+            if let_meet(self.step, self.turns, year.server.points):
+                year.meetings[self.step.point] += 1
+            is_calm = await_calmly(lambda: not laws.describe_unrest(year), laws.LIMIT_S * 2)
         year.commands = sorted(one for turn in self.turns for one in turn.commands)
         if faults := [one for turn in self.turns for one in turn.faults]:
             return faults
@@ -196,6 +226,7 @@ class StepRun:
             return [f"the engine comes to rest: {laws.describe_unrest(year)}"]
         self.sights = {service: laws.Sight(year, service) for service in SERVICES}
         self.copies = year.server.list_copies()
+        year.data_problems = year.read_data_problems()
         for service in SERVICES:
             effects = [*(one.effects[service] for one in self.turns), []][:2]
             start, follow = year.memory[service].state, self._follow_releases(service)
@@ -209,25 +240,6 @@ class StepRun:
         faults = laws.list_faults(self) or [one for turn in self.turns for one in turn.faults]
         self._remember(now)
         return faults
-
-    def _act(self):
-        def act(turn, delay_s):
-            time.sleep(delay_s)
-            begun_s = time.monotonic()
-            try:
-                turn.act()
-            finally:
-                self.year.others_done.set()
-            if not turn.other or turn.other[0] != "kill":
-                _DURATIONS_S[turn.words] = time.monotonic() - begun_s
-
-        self.year.others_done.clear()
-        delays_s = 0, _DURATIONS_S[self.step.first] * self.step.percent / 100
-        with ThreadPoolExecutor() as threads:
-            list(threads.map(act, self.turns, delays_s))
-
-    def _is_at_rest(self):
-        return not laws.describe_unrest(self.year) or time.sleep(0.2)
 
     def _follow_releases(self, service):
         """Return the effect of automatic updates, which may come whenever the service runs."""
@@ -265,7 +277,18 @@ class StepRun:
         memory.told |= met.intersection(line)
         if any(one.version.is_broken for one in seen):
             return Alerts(0, 3)
-        return Alerts(int(is_sure), len(met), "failed to update.*status 4" * bool(met))
+        # A daemon that is killed between the alert and the ban tries the release once more.
+        most = len(met) * (2 if self.has_rule("kill") else 1)
+        return Alerts(int(is_sure), most, "failed to update.*status 4" * bool(met))
+
+    def may_leave_data(self, store):
+        """Tell whether a failed update of this step may have left what it wrote in a store."""
+        if any(store in turn.strangers for turn in self.turns):
+            return True
+        versions = {state.version for state in self.seen[store]}
+        if any(version.is_broken for version in versions):
+            return True  # it has come to run, so nobody promised to undo its writes
+        return store == NOTES and not all(asks_for_set_back(version.line) for version in versions)
 
     def _remember(self, now):
         """Go on from the real states, and note what rollbacks and `undo` may bring back."""
@@ -287,20 +310,24 @@ class StepRun:
                 is_sure &= not any(one.is_broken for one in versions)
                 is_sure &= self.turns[0].words[:2] != ("update", NOTES) != self.step.second[:2]
                 memory.can_roll_back = memory.has_snapshot = is_sure
-                memory.has_snapshot &= not self.has_rule("rollback")
+                memory.has_snapshot &= not self.has_rule("rollback rename")
                 if is_sure:
-                    memory.formers, memory.earlier_data = versions - {now[service].version}, set()
+                    memory.formers = versions - {now[service].version}
                 else:
                     memory.formers |= versions
+                if is_sure and not self.has_rule("rollback rename"):  # its data may follow it later
+                    memory.earlier_data = set()
                 memory.earlier_data |= contents
-            elif self.has_rule("up update release rollback clock down undo prune revert"):
+            elif self.has_rule(
+                "up update release rollback set-back rename clock down undo prune revert"
+            ):
                 memory.earlier_data |= contents
                 memory.has_snapshot = False
             if service == DB and self.has_rule("down undo prune") and before.data:
                 memory.trashed += [one._replace(limit=kept[DB].limit) for one in datas]
                 memory.trashed.append(kept[DB])
             memory.served |= versions
-        if self.has_rule("down undo prune lose up update rollback release"):
+        if self.has_rule("down undo prune lose up update rollback rename release guest restore"):
             is_down = self.step == Step(("down", "shop")) and year.memory[DB].state.data
             was_absent = year.memory[DB].state.phase == year.memory[WEB].state.phase == ABSENT
             is_up = self.step == Step(("up", "shop")) and was_absent and not year.has_trap(WEB)

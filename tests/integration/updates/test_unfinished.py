@@ -51,7 +51,7 @@ def read_word(engine, name):
 
 
 def start_shop(engine, registry, folder):
-    """Start `migrate`, then `worker`, then `web`, then `mail`."""
+    """Start `migrate`, then `worker`, then `web`, then `mail`, which all mount the same data."""
     image = registry.release("shop:1.1.0", "one", MAIN.format("one", "nobody"))
     labels = QUICK | {"org.sampan.update": "minor", "org.sampan.update.snapshot": "true"}
 
@@ -65,7 +65,7 @@ def start_shop(engine, registry, folder):
         "migrate": serve("migrate"),
         "worker": serve("worker", labels=labels, depends_on=migrated),
         "web": serve("web", labels=labels, depends_on=["worker"]),
-        "mail": serve("mail", labels=labels, depends_on=["web"], volumes=[]),
+        "mail": serve("mail", labels=labels, depends_on=["web"]),
     }
     engine.sampan(*write_project(folder, services), "up", "-d")
 

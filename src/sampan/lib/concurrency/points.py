@@ -1,7 +1,7 @@
 """Named points in the daemon's work, at which a test can make it stand still.
 
 A race between two commands is forced by holding one at a point while the other runs. The daemon
-itself never waits here: the tests replace `pass_point` (tests/integration/points.py).
+itself never waits here: the tests replace `pass_point` (tests/integration/points).
 """
 
 from enum import StrEnum

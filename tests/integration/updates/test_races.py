@@ -1,0 +1,77 @@
+"""Commands that meet an update at one of its stopping points."""
+
+import json
+from contextlib import closing, contextmanager
+
+import pytest
+
+from integration.harness import BUSYBOX, Engine, eventually
+from integration.points.holds import StoppingPoints
+from sampan.lib.concurrency.points import StoppingPoint
+
+CONFIG = {
+    "Image": BUSYBOX,
+    "Cmd": ["sleep", "600"],
+    "StopSignal": "KILL",
+    "Labels": {"org.sampan.update.monitor": "0s", "org.sampan.update.drain": "0s"},
+}
+BODY = json.dumps({"Config": CONFIG})
+REPLACE = "/sampan/containers/idle/replace"
+START = "/containers/idle/start"
+
+
+@pytest.fixture(scope="module")
+def holding():
+    engine = Engine()
+    points = StoppingPoints(engine.home)
+    engine.program = points.program
+    with engine.running():
+        yield engine, points
+
+
+@pytest.fixture
+def engine(holding):
+    engine, _ = holding
+    engine.call("POST", "/containers/create?name=idle", CONFIG)
+    yield engine
+    engine.remove_containers()
+
+
+@pytest.fixture
+def points(holding):
+    return holding[1]
+
+
+@contextmanager
+def send(engine, path, body=b""):
+    """Yield the connection of a POST that the engine has read; it may wait for the held work."""
+    with closing(engine.http()) as connection:
+        connection.request("POST", path, body, {"Content-Type": "application/json"})
+        engine.call("GET", "/version")
+        yield connection
+
+
+@pytest.mark.parametrize("point", ["planned", "created", "committing", "switched"])
+def test_a_start_during_the_update_of_a_stopped_container_holds(engine, points, point):
+    with points.hold(StoppingPoint(point)) as hold, send(engine, REPLACE, BODY) as replacing:
+        eventually(hold.is_reached)
+        with send(engine, START) as starting:
+            hold.end()
+            check_both_succeeded(engine, replacing, starting)
+
+
+def test_an_update_during_the_start_of_its_container_leaves_it_running(engine, points):
+    with points.hold(StoppingPoint.STARTING) as hold, send(engine, START) as starting:
+        eventually(hold.is_reached)
+        with send(engine, REPLACE, BODY) as replacing:
+            hold.end()
+            check_both_succeeded(engine, replacing, starting)
+
+
+def check_both_succeeded(engine, replacing, starting):
+    assert starting.getresponse().status == 204
+    answer = replacing.getresponse()
+    assert answer.status == 200
+    answer.read()  # to the update's end
+    assert engine.read_state("idle")["Running"]
+    assert engine.call("GET", "/info")["ContainersRunning"] == 1
