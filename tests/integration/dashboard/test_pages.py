@@ -241,6 +241,20 @@ def test_chromium_shows_each_page_on_a_phone_without_scripts(night, browser):
     assert browser.evaluate("document.querySelector('mark').innerText") == "column"
 
 
+def test_a_small_chart_shows_its_value_under_the_pointer(night, browser):
+    browser.send("Emulation.setScriptExecutionDisabled", value=False)
+    browser.open(night.served.home)
+    chart = "document.querySelector('.load .Memory[data-values]')"
+    browser.evaluate(f"{chart}.scrollIntoView({{block: 'center', behavior: 'instant'}})")
+    box = browser.evaluate(f"{chart}.getBoundingClientRect().toJSON()")
+    values = browser.evaluate(f"{chart}.dataset.values").split("|")
+    step = max(at for at, value in enumerate(values) if value)
+    across = box["left"] + box["width"] * (step + 0.5) / len(values)
+    browser.send("Input.dispatchMouseEvent", type="mouseMoved", x=across, y=box["top"] + 5)
+    shown = eventually(lambda: browser.evaluate("document.querySelector('.tip').innerText"))
+    assert re.fullmatch(rf"\d\d:\d\d: {values[step]}", shown)
+
+
 def test_the_overview_refreshes_itself_and_keeps_the_keyboard_s_place(night, browser):
     browser.send("Emulation.setScriptExecutionDisabled", value=False)
     browser.open(night.served.home)

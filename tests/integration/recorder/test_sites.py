@@ -1,12 +1,13 @@
 """Sites behind a real Caddy: their outages, their requests, and what is no outage."""
 
+import json
 import random
 import signal
 
 import pytest
 
 from bench.reliability import nights, site_nights
-from integration.harness import eventually
+from integration.harness import BUSYBOX, eventually
 
 pytestmark = pytest.mark.timeout(400)
 
@@ -47,6 +48,32 @@ def test_requests_are_counted_once_without_their_visitors_and_shown(night):
     kept += (server.home / "data/domains/caddy/run/requests.log").read_bytes()
     assert (b"s3cret" in kept, server.visitor.ipv4.encode() in kept) == (False, False)
     server.docker("rm", "-f", "counted")
+
+
+@pytest.mark.parametrize("order", ["rolling", "stop-first"])
+def test_an_update_is_taken_only_if_its_check_answers(night, order):
+    def deploy(mode):
+        service = {
+            "image": BUSYBOX,
+            "command": ["sh", "-c", site_nights.APP.replace("$", "$$")],
+            "environment": {"MODE": mode},
+            "labels": {"org.sampan.domain": "judged.test", "org.sampan.domain.check": "/healthz/"},
+            "restart": "always",
+            "x-sampan": {
+                "update": {"order": order, "monitor": "200ms", "drain": "1s", "timeout": "5s"}
+            },
+        }
+        file.write_text(json.dumps({"services": {"web": service}}))
+        return night.sampan(*compose, "up", "-d", check=False)
+
+    file = night.folder / "judged.yaml"
+    compose = "compose", "-p", "judged", "-f", file
+    assert deploy("well").returncode == 0
+    refused = deploy("sick")
+    assert "fails its check (GET /healthz/ answers with status 404)" in refused.stderr
+    night.await_status("judged", 200, "/healthz")
+    assert deploy("pages").returncode == 0
+    night.sampan(*compose, "down")
 
 
 def test_an_open_outage_outlives_the_daemon_and_the_story_tells_when_it_is_over(night):
