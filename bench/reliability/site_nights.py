@@ -7,6 +7,7 @@ second machine. With the default `calm`, the delay of each alert is measured too
 import http.client
 import os
 import random
+import re
 import signal
 import ssl
 import tempfile
@@ -46,8 +47,8 @@ httpd -p ${PORT:-80}; sleep 99999 & wait
 
 
 class SiteNight(nights.Night):
-    def serve(self, name, *flags, mode="well"):
-        labels = ("-l", f"org.sampan.domain={name}.test:80", "-e", f"MODE={mode}")
+    def serve(self, name, *flags, mode="well", domain=""):
+        labels = ("-l", f"org.sampan.domain={domain or f'{name}.test:80'}", "-e", f"MODE={mode}")
         self.docker("run", "-d", "--name", name, *labels, *flags, BUSYBOX, "sh", "-c", APP)
 
     def set_mode(self, name, mode):
@@ -137,6 +138,29 @@ def broken_behind_a_good_check(night, name):
     with night.visiting(name, "/"):
         check = "-l=org.sampan.domain.check=/healthz/"
         yield from _break_by_mode(night, name, "pages", r"/ answers with status 500", check)
+
+
+def broken_behind_a_login(night, name):
+    label = night.engine.sampan("domains", "password", "ann", stdin="secret\n").stdout
+    login = re.search(r"org\.sampan\.domain\.login[=: ]+\W?([^\s'\"]+)", label)[1]
+    flag = f"-l=org.sampan.domain.login={login}"
+    yield from _break_by_mode(night, name, "broken", r"/ answers with status 500", flag)
+
+
+def broken_path(night, name):
+    """The name's other container serves its visitors all the while."""
+    part = f"{name}-api"
+    night.serve(name)
+    night.serve(part, domain=f"{name}.test:80/api")
+    night.await_own_request(part)
+    with night.visiting(name, "/"):
+        night.set_mode(part, "broken")
+        yield f"site {name}.test/api", r"/api/ answers with status 500"
+        night.set_mode(part, "well")
+        try:
+            yield "answered again"
+        finally:
+            night.docker("rm", "-f", name, part)
 
 
 def only_visitors_tell(night, name):
@@ -238,6 +262,7 @@ def silenced_site(night, name):
 SITE_FAULTS = [
     *(server_errors, hung_server, failing_check, broken_behind_a_good_check, only_visitors_tell),
     *(wrong_port, left_paused, ended_without_error, crashed_site),
+    *(broken_behind_a_login, broken_path),
 ]
 SITE_WORKS = [scanner, no_front_page, stopped_by_its_owner, short_outage, silenced_site]
 

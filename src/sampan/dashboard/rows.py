@@ -48,13 +48,12 @@ def make_row(
     """
     members = subject.Containers
     problems = problems or {}
-    domains = sorted({name for member in members for name in member.Domains})
     states = list(map(_name_state, members))
     worst = min(states, key=lambda state: _WORST_FIRST.index(_TONES.get(state, "end")))
     tone = _TONES.get(worst, "end")
     count = states.count(worst)
     problem = problems.get(subject.Name)
-    is_down = any(f"site {name}" in problems for name in domains)
+    is_down = any(f"site {site}" in problems for member in members for site in member.Sites)
     is_ended = not any(member.State in {"running", "paused", "updating"} for member in members)
     if problem and (tone == "well" or problem.Kind == "crash-loop"):
         worst = _TROUBLES.get(problem.Kind, "recovering")
@@ -74,7 +73,7 @@ def make_row(
         has_problem=bool(problem or is_down),
         state=worst,
         images=sorted({split_image(one.Image, one.Version) for one in members}),
-        domains=domains,
+        domains=sorted({name for member in members for name in member.Domains}),
         ports=sorted({port for one in members for port in one.Ports}),
         latest=None if is_ended else latest,
     )

@@ -4,6 +4,7 @@ from contextlib import suppress
 
 from sampan.engine.containers.kinds import JOB_RUN, TASK
 from sampan.engine.containers.record import Container
+from sampan.engine.domains.routes import list_routes
 from sampan.engine.domains.targets import list_domains, list_shown_ports
 from sampan.errors import Unavailable
 from sampan.recorder.facts import find_subject
@@ -45,6 +46,7 @@ def _describe(container: Container, *, is_updated: bool) -> SubjectContainer:
         Version=read_version(container).version,
         Domains=list(list_domains(container)),
         Ports=[port.host_port for port in list_shown_ports(container)],
+        Sites=[route.name + route.path for route in list_routes(container)],
         ExitCode=state.exit_code,
         IsStopped=state.manually_stopped,
     )

@@ -34,7 +34,12 @@ def test_the_worst_container_gives_the_state(states, tone, said):
     ("state", "facts", "problem", "shown"),
     [
         ("running", {}, ("shop/web", "crash-loop"), ("fault", "crash loop")),
-        ("running", {"Domains": ["a.test"]}, ("site a.test", "failed"), ("fault", "site down")),
+        (
+            "running",
+            {"Sites": ["a.test/api"]},
+            ("site a.test/api", "failed"),
+            ("fault", "site down"),
+        ),
         ("exited", {"ExitCode": 78}, ("shop/web", "exited"), ("fault", "crashed")),
         ("exited", {"ExitCode": 78}, ("other", "exited"), ("busy", "crashed")),
         ("exited", {"ExitCode": 0}, ("other", "exited"), ("end", "finished")),

@@ -14,7 +14,8 @@ from urllib.parse import quote
 from msgspec import Struct
 
 from sampan.engine.containers.record import Container
-from sampan.engine.domains.targets import WEB_PORTS, list_domains
+from sampan.engine.domains.routes import list_routes
+from sampan.engine.domains.targets import WEB_PORTS
 from sampan.lib.concurrency.workers import Workers
 from sampan.lib.labels import DOMAIN_CHECK
 from sampan.linux.namespaces import enter_netns_at
@@ -71,11 +72,19 @@ class SiteAnswer(Struct, frozen=True):
 
 
 def list_checked_routes(container: Container) -> list[CheckedRoute]:
+    """Return the container's routes. The label's path is for those on the first one's port."""
     label = container.own_labels.get(DOMAIN_CHECK, "")
-    check = label if label.startswith("/") else ""
+    routes = list_routes(container)
     return [
-        CheckedRoute(name, port, check=check, is_asked=label != "false")
-        for name, port in list_domains(container).items()
+        CheckedRoute(
+            name=route.name,
+            port=route.port,
+            path=route.path,
+            is_https=route.protocol == "https",
+            check=label if label.startswith("/") and route.port == routes[0].port else "",
+            is_asked=label != "false",
+        )
+        for route in routes
     ]
 
 

@@ -14,6 +14,7 @@ class SubjectContainer(Wire, frozen=True, kw_only=True):
     Version: str
     Domains: list[str]
     Ports: list[int]  # published
+    Sites: list[str] = []  # its domains with their paths
     ExitCode: int | None = None  # of the last run; None from an older engine
     IsStopped: bool = False  # on request
 
