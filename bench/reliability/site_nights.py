@@ -7,7 +7,6 @@ second machine. With the default `calm`, the delay of each alert is measured too
 import http.client
 import os
 import random
-import re
 import signal
 import ssl
 import tempfile
@@ -142,8 +141,7 @@ def broken_behind_a_good_check(night, name):
 
 def broken_behind_a_login(night, name):
     label = night.engine.sampan("domains", "password", "ann", stdin="secret\n").stdout
-    login = re.search(r"org\.sampan\.domain\.login[=: ]+\W?([^\s'\"]+)", label)[1]
-    flag = f"-l=org.sampan.domain.login={login}"
+    flag = f"-l={label.strip()}"
     yield from _break_by_mode(night, name, "broken", r"/ answers with status 500", flag)
 
 

@@ -271,7 +271,7 @@ def _name_mark(route: CheckedRoute, members: list[Container]) -> str:
 
 
 def _name_certificate(site: _Site) -> str:
-    return f"the served certificate of {site.route.name}"
+    return f"certificate served for {site.route.name}"
 
 
 def _read_validity(certificate: bytes) -> tuple[datetime, datetime]:
