@@ -19,6 +19,8 @@ from bench.reliability.power_cut import cuts
 from bench.reliability.proxies import soak_proxied_kills, soak_proxied_updates
 from bench.reliability.prunes import prune_on_small_disk
 from bench.reliability.recorder import measure_recorder
+from bench.reliability.site_costs import measure_sites
+from bench.reliability.site_nights import site_nights
 from bench.reliability.stalled_engine import stall_engine
 from bench.reliability.stalled_hub import stall_hub
 from bench.reliability.undo import kill_undoing
@@ -35,6 +37,8 @@ ROUNDS = {
     "stalls": lambda asked: stall_engine(asked.stalled, kinds=asked.kind),
     "hub-stalls": lambda asked: stall_hub(asked.stalled, kinds=asked.kind),
     "nights": lambda asked: nights(asked.faults, asked.seed),
+    "site-nights": lambda asked: site_nights(asked.calm, asked.seed),
+    "sites": lambda _: measure_sites(),
     "recorder": lambda _: measure_recorder(),
     "undo": lambda asked: kill_undoing(asked.undos, asked.seed),
     "prunes": lambda asked: prune_on_small_disk(asked.prunes, asked.seed),
@@ -58,6 +62,7 @@ parser.add_argument("--prunes", type=int, default=60, help="kills in prunes and 
 parser.add_argument("--builds", type=int, default=10_000, help="for `history`")
 parser.add_argument("--buildx", action="store_true", help="make those builds with buildx")
 parser.add_argument("--faults", type=int, default=200, help="of containers, updates, jobs, backups")
+parser.add_argument("--calm", default="5m", help="the recorder's, for `site-nights`")
 parser.add_argument("--load", type=int, default=20, help="containers while it is killed")
 parser.add_argument("--fills", type=int, default=20, help="of the disk")
 parser.add_argument("--cuts", type=int, default=50, help="of the power")

@@ -2,6 +2,8 @@ import time
 
 import pytest
 
+from sampan.cli.commands.system.events import parse_time_flag
+from sampan.errors import InvalidArgument
 from sampan.wire.recorder.moments import parse_past_moment_s
 
 NOW_S = time.mktime((2027, 1, 1, 10, 0, 0, 0, 0, -1))
@@ -25,6 +27,13 @@ NOW_S = time.mktime((2027, 1, 1, 10, 0, 0, 0, 0, -1))
 )
 def test_what_labels_take_and_why_prints_is_a_moment(text, moment):
     assert time.strftime("%F %T", time.localtime(parse_past_moment_s(text, NOW_S))) == moment
+
+
+def test_the_flags_take_such_a_moment_and_say_what_fits():
+    assert parse_time_flag("7 days").isdecimal()
+    with pytest.raises(InvalidArgument) as refusal:
+        parse_time_flag("soon")
+    assert "yesterday" in refusal.value.hint
 
 
 @pytest.mark.parametrize("text", ["", "soon", "31 Nov", "3 Foo", "25:00", "1M", "on "])

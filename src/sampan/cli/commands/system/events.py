@@ -51,8 +51,21 @@ def parse_time_flag(text: str) -> str:
     try:
         seconds, nanos = divmod(parse_ns(text), NANOS)
     except ValueError:
-        raise InvalidArgument(f'failed to parse value as time or duration: "{text}"') from None
+        return _parse_written_moment(text)
     return f"{seconds}.{nanos:09d}"
+
+
+def _parse_written_moment(text: str) -> str:
+    """Convert a span as labels take it, or a moment as `why` prints it."""
+    import time
+
+    from sampan.wire.recorder.moments import MOMENT_FORMS, parse_past_moment_s
+
+    try:
+        return str(int(parse_past_moment_s(text, time.time())))
+    except ValueError:
+        message = f'failed to parse value as time or duration: "{text}"'
+        raise InvalidArgument(message, hint=MOMENT_FORMS) from None
 
 
 def read_times(flags: Flags) -> list[tuple[str, str]]:
