@@ -110,7 +110,8 @@ class SiteJudge(Collaborator, kw_only=True):
         """Ask through Caddy; where that says nothing about the containers, ask those."""
         is_routed = path.startswith(route.front_page)
         await self._ask_proxy(route, path if is_routed else None)
-        if is_routed and self.proxy.is_connected and self.proxy.status not in _GUARDED:
+        is_cut = not (self.proxy.status or self.proxy.is_late)  # as by a snippet's `abort`
+        if is_routed and self.proxy.is_connected and not (is_cut or self.proxy.status in _GUARDED):
             return self.proxy
         for container in serving:
             answer = await ask_container(container, route, path, self._limit_s, self.workers)
