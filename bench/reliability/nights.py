@@ -265,6 +265,9 @@ def broken_migration(night, name):
     night.sampan("compose", "-p", name, "-f", file, "up", "-d")
     night.release(name, "1.1.0", "echo no such column; exit 8")
     yield f"{name}/web", r"failed to update from 1.0.0 to 1.1.0 .*migration .* status 8"
+    release = f"release of {image.rpartition(':')[0]} in {name}"  # its data may have changed
+    night.expected[release] += 1
+    night.inbox.await_one(release)
     yield night.sampan("compose", "-p", name, "-f", file, "down")
 
 

@@ -60,6 +60,8 @@ class Problem(Struct, frozen=True):
         """Tell whether a further fault deserves a message of its own."""
         if fault.Kind == FAILED:  # each part words each kind of its failures in one way
             return fault.What not in {self.fault.What, *self.told}
+        if (self.fault.Kind, fault.Kind) == (MEMORY, OOM) and fault.Time - self.fault.Time < 60:
+            return False  # the same lack of memory
         return weigh(fault, is_down=is_down) > max(self.gravity, weigh(self.fault))
 
     def carry_on(self) -> ProblemFinding:

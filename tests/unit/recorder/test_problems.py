@@ -121,6 +121,11 @@ def test_a_worse_problem_is_a_new_message_and_a_lesser_one_is_none():
     assert list_announced(make_problems(), fact("update-failed"), down) == [["did"], ["did"]]
 
 
+@pytest.mark.parametrize(("end_s", "told"), [(20, []), (3600, ["did"])])
+def test_a_kill_that_follows_a_lack_of_memory_at_once_is_no_second_message(end_s, told):
+    assert list_announced(make_problems(), fact("memory"), fact("oom", end_s)) == [["did"], told]
+
+
 def test_each_kind_of_a_parts_failures_is_told_once():
     words = "was left incomplete", "was left incomplete", "failed", "was left incomplete"
     told = list_announced(make_problems(), *(fact("failed", what=what) for what in words))
