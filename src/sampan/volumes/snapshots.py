@@ -182,6 +182,12 @@ class VolumeSnapshots:
         self.exchange(kept)  # the commit point: the replaced content never lies in a draft
         os.utime(kept, ns=(gotime.now_ns(),) * 2)
 
+    def undo_roll_back(self) -> None:
+        """Give the volume the content that its last rollback replaced; this needs no room."""
+        kept = self._root / BEFORE_ROLLBACK
+        self.exchange(kept)
+        remove_folder(kept)
+
     def exchange(self, draft: Path) -> None:
         """Swap the volume's content with that of a synced draft, in one step."""
         self._volume.mountpoint.mkdir(exist_ok=True)

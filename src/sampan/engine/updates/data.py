@@ -130,7 +130,13 @@ class UpdateData(ContainerVerb, kw_only=True):
                 places.append(place)
             elif obstacle.is_lack_of_room:
                 raise Conflict(f"no snapshot of {place.name} can be taken: {obstacle.reason}")
-        await self._save(places, name, self.claims.hold_intact(places), _ignore, is_needed=True)
+        # Under Docker Compose a dependency's successor may exist, and wait for this very call.
+        unbegun = set()
+        for half in self.registry.list_halves():
+            if not half.state.started_ns:
+                unbegun |= {half.id, half.part.other}
+        still = self.claims.hold_intact(places, despite=unbegun)
+        await self._save(places, name, still, _ignore, is_needed=True)
 
     async def _save(
         self,

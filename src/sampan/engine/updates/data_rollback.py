@@ -19,11 +19,11 @@ from sampan.engine.updates.data import UpdateData
 from sampan.engine.updates.outcomes import has_way_back, is_failure_of
 from sampan.engine.updates.replacer import Replacer
 from sampan.engine.volume_copies import CopyState, VolumeCopier
-from sampan.errors import Conflict, NotFound, NotModified
+from sampan.errors import Conflict, NotFound, NotModified, SampanError
 from sampan.lib.concurrency.points import StoppingPoint, pass_point
 from sampan.volumes.place_snapshots import PlaceMoved
 from sampan.volumes.places import DataPlace
-from sampan.volumes.snapshots import BEFORE_ROLLBACK, VolumeSnapshot, name_replaced
+from sampan.volumes.snapshots import VolumeSnapshot, name_replaced
 from sampan.wire.replacement import (
     DataResult,
     DataRollbackRequest,
@@ -76,9 +76,8 @@ class DataRollback(ContainerVerb, kw_only=True):
             except PlaceMoved as error:
                 raise Conflict(f"nothing was set back: {error}", hint="remove that link") from error
         if not asked.DryRun:
-            work = self._restore(chosen, users, asked.Replaced)
+            work = self._restore(chosen, users, project, asked)
             await self.background.finish(work, what=f"return the data of {project}")
-            await self.replacer.histories.note_data_returned(project, asked.Changes.values(), own)
         names = {place.name: "" for place in await self.claims.users.list_written(members)}
         names |= {place.name: snapshot.name for place, snapshot in chosen.items()}
         return DataRollbackResult(Snapshots=names)
@@ -132,8 +131,9 @@ class DataRollback(ContainerVerb, kw_only=True):
         for place in [*own, *needed]:
             stored = self.data.get_snapshots(place).stored
             # A migration service writes before the snapshot that is taken at the container's stop.
-            is_migrated = place in own and place in needed and not is_named
-            pattern = of_change if is_migrated else f"({of_change})(-.*)?"
+            # The snapshot of a dependency's own update has nothing to do with a printed command.
+            is_exact = is_named or (place in own and place in needed)
+            pattern = of_change if is_exact else f"({of_change})(-.*)?"
             if place.name in named:
                 pattern = re.escape(named[place.name])
             snapshot = await self.workers.run(stored.find_first, pattern)
@@ -159,7 +159,7 @@ class DataRollback(ContainerVerb, kw_only=True):
     # --- the way back -----------------------------------------------------------------------------
 
     async def _restore(
-        self, chosen: Chosen, users: list[Container], replaced: Collection[str]
+        self, chosen: Chosen, users: list[Container], project: str, asked: DataRollbackRequest
     ) -> None:
         """Restore all snapshots while their users are stopped; undo all if one fails."""
         users = [user for group in group_to_stop(users, self.registry.find) for user in group]
@@ -181,13 +181,24 @@ class DataRollback(ContainerVerb, kw_only=True):
                 await pass_point(StoppingPoint.SETTING_BACK)
                 await self._restore_places(chosen)
             restarts.pop_all()
-        for user in reversed(users):  # also those that a killed daemon had stopped for this
-            if user.id not in replaced and self.registry.get(user.id).state.manually_stopped:
-                await self._start(user)
-                try:
+        staying = [user for user in reversed(users) if user.id not in asked.Replaced]
+        failures = await self._start_all(staying)
+        own = [user for user in users if user.id in asked.Changes]
+        await self.replacer.histories.note_data_returned(project, asked.Changes.values(), own)
+        if failures:
+            raise Conflict(f"the data are back, but {'; '.join(failures)}")
+
+    async def _start_all(self, users: Sequence[Container]) -> list[str]:
+        """Start the stopped users, also those that a killed daemon had stopped; return failures."""
+        failures = []
+        for user in users:
+            try:
+                if self.registry.get(user.id).state.manually_stopped:
+                    await self._start(user)
                     await self.replacer.check_first(user.id)
-                except Conflict as error:
-                    raise Conflict(f"the data are back, but {error.message}") from error
+            except SampanError as error:
+                failures.append(error.message)
+        return failures
 
     async def _refuse_open_files(self, places: Collection[DataPlace]) -> None:
         """Raise Conflict if a program of the host would go on writing to a replaced file."""
@@ -203,9 +214,8 @@ class DataRollback(ContainerVerb, kw_only=True):
             for place, snapshot in chosen.items():
                 snapshots = self.data.get_snapshots(place)
                 if place.is_volume:
-                    swap_in = partial(self.copier.swap_in, place.name, progress=CopyState())
-                    await swap_in(snapshot.name)
-                    undo.push_async_callback(swap_in, BEFORE_ROLLBACK)
+                    await self.copier.swap_in(place.name, snapshot.name, progress=CopyState())
+                    undo.push_async_callback(self.workers.run, snapshots.stored.undo_roll_back)
                 elif not await self.workers.run(snapshots.equals, snapshot):
                     kept = await self.workers.run(snapshots.set_back, snapshot, kept_name)
                     return_to_kept = partial(snapshots.set_back, kept, name_replaced())

@@ -153,7 +153,7 @@ class Replacer(ContainerVerb, kw_only=True):
             await pass_point(StoppingPoint.COMMITTING)
             heir = await self.handover.commit(old_id, new.id, read_policy(new.own_labels).drain_s)
         except Exception as error:
-            if any(map(self.stopper.restarts.is_held, (old_id, new.id))):
+            if any(map(self._is_shut_down, (old_id, new.id))):
                 raise Unavailable(
                     "the engine is shutting down; the next one settles the update"
                 ) from error
@@ -167,6 +167,10 @@ class Replacer(ContainerVerb, kw_only=True):
         if retired := self.registry.find(old_id):
             await self._retire(retired, options)
         return heir
+
+    def _is_shut_down(self, identifier: ContainerId) -> bool:
+        restarts = self.stopper.restarts
+        return restarts.is_held(identifier) and not restarts.starts_again(identifier)
 
     async def plan(
         self, old: Container, request: CreateRequest, options: ReplaceOptions = _USUAL

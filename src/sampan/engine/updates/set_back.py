@@ -116,10 +116,12 @@ class SetBack(ContainerVerb, kw_only=True):
         if snapshot is None:
             return await self._judge_unsaved(new, place)
         kept_name = name.replace(BEFORE_UPDATE, REPLACED)
+        kept = await self.workers.run(snapshots.stored.find, kept_name)  # from before a crash
+        was_begun = False
         try:
             if await self.workers.run(snapshots.equals, snapshot):
-                kept = await self.workers.run(snapshots.stored.find, kept_name)  # before a crash
                 return _note_set_back(place, kept) if kept else None
+            was_begun = kept is not None and not await self.workers.run(snapshots.equals, kept)
             own = (new.id, new.part.other)
             async with self.claims.be_alone(
                 [place], "set back", own=own, swaps=False, patience_s=CLAIM_WAITS_S
@@ -137,6 +139,8 @@ class SetBack(ContainerVerb, kw_only=True):
             why = f"THE WAY BACK BROKE OFF HALFWAY: {SystemFailed(error).message}"
         except OSError as error:
             why = f"the way back failed: {SystemFailed(error).message}"
+        if was_begun:
+            why = f"THE WAY BACK BROKE OFF HALFWAY when the engine ended, and {why}"
         return DataOutcome(Place=place.name, Result=DataResult.CHANGED, Why=why, Snapshot=name)
 
     async def _find_doubt(self, new: Container, place: DataPlace) -> str:

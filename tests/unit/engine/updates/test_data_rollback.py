@@ -9,6 +9,7 @@ from sampan.engine.containers.claims.claims import DataInUse
 from sampan.engine.containers.record import MountPoint, RunState
 from sampan.engine.updates.data import UpdateData
 from sampan.engine.updates.data_rollback import DataRollback
+from sampan.errors import Conflict
 from sampan.volumes.places import find_place
 from sampan.wire.replacement import DataRollbackRequest, ProjectChange
 from unit.engine.containers.samples import container
@@ -65,3 +66,28 @@ async def test_of_two_changes_the_earlier_ones_snapshot_counts(rollback, registr
     await registry.add(web, worker)
     asked = DataRollbackRequest(Changes={worker.id: 1, web.id: 2}, DryRun=True)
     assert (await rollback.roll_back("site", asked)).Snapshots == {"db": name_snapshot(1)}
+
+
+async def test_a_printed_command_leaves_the_snapshot_of_a_dependencys_update_alone(
+    rollback, registry
+):
+    web = container("web", mounts=MOUNTS)
+    await registry.add(web)
+    place = await rollback.claims.users.locate(volume="db")
+    stored = rollback.data.get_snapshots(place).stored
+    stored.add(f"{name_snapshot(3)}-0123456789ab", rollback.data.store.make_draft())
+    attempts = await rollback.replacer.histories.list_attempts("site", 3)
+    assert await rollback._choose(web, attempts, {}, is_replaced=False)
+    assert not await rollback._choose(web, attempts, {"/srv": "other"}, is_replaced=False)
+
+
+async def test_one_service_that_stays_unready_keeps_no_other_stopped(rollback, registry):
+    stopped = RunState(manually_stopped=True)
+    members = [container(name, state=stopped, mounts=MOUNTS) for name in ("web", "worker")]
+    await registry.add(*members)
+    rollback.replacer.check_first.side_effect = [Conflict("it isn't ready"), None]
+    asked = DataRollbackRequest(Changes={member.id: 1 for member in members})
+    with pytest.raises(Conflict, match="the data are back, but it isn't ready"):
+        await rollback.roll_back("site", asked)
+    assert rollback.replacer.starter.start.await_count == 2
+    rollback.replacer.histories.note_data_returned.assert_awaited_once()

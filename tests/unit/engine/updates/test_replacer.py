@@ -1,10 +1,13 @@
 import asyncio
 from unittest.mock import AsyncMock
 
+import pytest
 from msgspec.structs import replace
 
 from sampan.engine.containers.record import BESIDE, RETIRED, MountPoint, RunState, Succession
+from sampan.engine.containers.run.restart_policy import Restarts
 from sampan.engine.updates.replacer import ReplaceOptions, Replacer
+from sampan.errors import Conflict, Unavailable
 from unit.engine.containers.samples import container
 
 PARTS = ("creator", "starter", "stopper", "remover", "undoer", "histories", "watch", "handover")
@@ -28,3 +31,15 @@ async def test_a_successor_waits_for_an_earlier_version_that_drains_on_its_data(
     shared["live"].starts.wake_waiters()
     await starting
     replacer.starter.start.assert_awaited_once_with(new.id)
+
+
+@pytest.mark.parametrize(("starts_again", "error"), [(True, Conflict), (False, Unavailable)])
+async def test_a_restart_of_the_old_container_is_no_shutdown(shared, starts_again, error):
+    old = container("web")
+    new = replace(container("new"), succession=Succession(BESIDE, old.id, "web"))
+    replacer = Replacer(**shared, **{part: AsyncMock() for part in PARTS})
+    replacer.stopper.restarts = Restarts()
+    replacer.stopper.restarts.hold(old.id, starts_again=starts_again)
+    replacer.undoer.undo.return_value = Conflict("undone")
+    with pytest.raises(error):
+        await replacer._conclude(new, AsyncMock(side_effect=Conflict("exited")), ReplaceOptions())

@@ -1,5 +1,6 @@
 """The decision whether a place goes back by itself."""
 
+import asyncio
 from contextlib import nullcontext
 
 import pytest
@@ -79,3 +80,21 @@ async def test_nothing_goes_back_under_a_running_writer(fail, file, registry):
     writer = container("agent", state=RunState(pid=7), mounts=(point,))
     outcome = await fail(lambda _: registry.add(writer))
     assert (outcome.Why, file.read_text()) == ("agent may write it too", "migrated")
+
+
+async def test_a_way_back_that_a_crash_broke_off_is_named_if_it_cannot_go_on(fail, data, file):
+    async def crash(_new):
+        stored = data.get_snapshots(await data.claims.users.locate(volume="db")).stored
+        stored.add(SNAPSHOT.replace("before-update", "replaced"), data.store.make_draft())
+
+    assert "BROKE OFF HALFWAY" in (await fail(crash, {"db": "cron"})).Why
+
+
+async def test_a_change_is_saved_while_a_dependencys_successor_waits_for_it(data, registry, file):
+    mounts = (MountPoint("volume", "/d", name="db"),)
+    old = container("db", mounts=mounts)
+    waiting = replace(container("new", mounts=mounts), succession=Succession(AFTER, old.id, "db"))
+    await registry.add(old, waiting)
+    with data.claims.users.updating(old):
+        await asyncio.wait_for(data.save_all([old], SNAPSHOT), 20)
+    assert has_snapshot(file)

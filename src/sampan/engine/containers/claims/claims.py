@@ -56,6 +56,7 @@ class DataClaim(Struct, eq=False):
     places: Sequence[DataPlace]
     containers: Collection[str] = ()  # the ids of those that it stops, whatever they mount
     by_readers: bool = False
+    despite: Collection[str] = ()  # the ids of containers for whose update it doesn't wait
 
     def excludes(self, other: "DataClaim") -> bool:
         modes = {self.mode, other.mode}
@@ -115,13 +116,14 @@ class DataClaims(Collaborator, kw_only=True):
         places: Sequence[DataPlace],
         containers: Collection[str] = (),
         patience_s: float = UPDATE_ENDS_S,
+        despite: Collection[str] = (),
     ) -> AsyncIterator[Hold]:
         """Freeze the places' writers, and the `containers`, for the block; none starts meanwhile.
 
         This begins once their updates, starts and stops have ended, so an update must not hold its
         own containers. Raises Conflict if that takes longer than `patience_s`, and Unsupported.
         """
-        claim = DataClaim(ClaimMode.STILL, "copied", places, containers)
+        claim = DataClaim(ClaimMode.STILL, "copied", places, containers, despite=despite)
         await self._await_turn(claim, patience_s)
         with self._granted(claim):
             async with self.freezes.hold(partial(self._is_covered, claim)) as hold:
@@ -129,9 +131,11 @@ class DataClaims(Collaborator, kw_only=True):
                 yield hold
 
     @asynccontextmanager
-    async def hold_intact(self, places: Sequence[DataPlace]) -> AsyncIterator[None]:
+    async def hold_intact(
+        self, places: Sequence[DataPlace], despite: Collection[str] = ()
+    ) -> AsyncIterator[None]:
         """Hold the writers still, and raise Conflict after the block if one of them has run."""
-        async with self.hold_still(places) as hold:
+        async with self.hold_still(places, despite=despite) as hold:
             yield
         if hold.broken:
             raise Conflict(hold.broken)
@@ -184,7 +188,8 @@ class DataClaims(Collaborator, kw_only=True):
             common = (place for place in claim.places if any(map(place.overlaps, other.places)))
             return DataClaimed(next(common), other.purpose)
         if claim.mode is ClaimMode.STILL:
-            busy = self.users.list_updated(with_drain=True).union(self._stops.values())
+            busy = self.users.list_updated(with_drain=True).difference(claim.despite)
+            busy.update(self._stops.values())
             for container in self.registry.list_all():
                 is_busy = container.id in busy or container.id in self.starts
                 if is_busy and self._is_covered(claim, container):

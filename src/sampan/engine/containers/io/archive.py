@@ -107,6 +107,7 @@ class Archives(ContainerVerb, kw_only=True):
         (read-only root file system or volume).
         """
         container = self.registry.get(text)
+        await self.claims.admit(container)  # a set-back or a restore would take the files away
         ids = self.remapping.ids(container)
         async with self.views.open(container, writing=True) as root:
             await self.workers.run(_check_directory, root, path, text)
@@ -119,7 +120,7 @@ class Archives(ContainerVerb, kw_only=True):
             copy = bytearray()
             is_composed = f"{COMPOSE}service" in container.given_labels
             is_injection = is_composed and path == "/" and not container.state.pid
-            if not is_injection:
+            if container.state.started_ns or not is_injection:
                 await self.claims.note_copy_into(container, str(inside))
             await stream_to_thread(
                 _copy_small(stream, copy) if is_injection else stream,
