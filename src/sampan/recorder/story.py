@@ -148,7 +148,8 @@ class Stories(Collaborator):
     def _read_past(self, subject: str, since_s: float, end_s: float) -> list[RecordedFact]:
         """Return a subject's facts, with those that it had under its names before a `rename`."""
         condition = "subject = ? AND time BETWEEN ? AND ?"
-        told = self.read_facts(condition, subject, since_s, end_s)
+        spans: list[object] = [subject, since_s, end_s]
+        told = self.read_facts(condition, *spans)
         own = told
         for _ in range(_MOST_RENAMES):
             renames = [fact for fact in own if fact.Former]
@@ -156,7 +157,10 @@ class Stories(Collaborator):
                 break
             last = renames[-1]
             own = self.read_facts(condition, last.Former, since_s, last.Time)
-            told = sorted({*own, *told}, key=lambda fact: fact.Time)
+            spans += [last.Former, since_s, last.Time]
+        if own is not told:  # in the order of recording: the clock may have been set back
+            either = " OR ".join([condition] * (len(spans) // 3))
+            told = self.read_facts(f"({either})", *spans)
         return [replace(fact, Subject=subject) for fact in told]
 
     def _read_context(self, headline: RecordedFact) -> str:
