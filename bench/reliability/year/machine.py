@@ -20,7 +20,7 @@ from bench.reliability.outcome import Outcome
 from bench.reliability.year.server import YearServer
 from bench.reliability.year.services import DB, NOTES, WEB
 from bench.reliability.year.step import Step
-from bench.reliability.year.turn import RULES, can_meet
+from bench.reliability.year.turn import DOCKER_COMPOSE, RULES, can_meet
 from bench.reliability.year.year import Year
 
 log = logging.getLogger(__name__)
@@ -34,11 +34,13 @@ _TOO_NEW = {"firewall", "restore"}  # for the oldest release
 def _list_forms(server, name):
     """Return the rule's words with each of its arguments, as far as the engine has the feature."""
     forms = [(name, *form) for form in RULES[name].forms]
+    if server.points is None:  # no release rolls an update by Docker Compose
+        forms = [words for words in forms if DOCKER_COMPOSE not in words]
     if not server.is_old:
         return forms
-    return [
-        words for words in forms if name not in _TOO_NEW and not {"rollback", NOTES} <= {*words}
-    ]
+    if name in _TOO_NEW:
+        return []
+    return [words for words in forms if not {"rollback", NOTES}.issubset(words)]
 
 
 def _list_points(words):

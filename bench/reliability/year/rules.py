@@ -63,11 +63,12 @@ def up(turn, target):
 
 
 @rule(
-    "web good, db good, web broken, db broken, notes good",
+    "web good, db good, web broken, db broken, notes good, web good docker-compose, "
+    "db good docker-compose, web broken docker-compose, db broken docker-compose",
     rivals=CHANGERS,
     points=f"{_UPDATING}, request 2",
 )
-def update(turn, service, quality):
+def update(turn, service, quality, client="compose"):
     """Name a new line in the Compose file and apply it, or run another lone container."""
     version = turn.server.registry.publish(service, is_broken=quality == "broken")
     if not version.is_broken:
@@ -76,7 +77,7 @@ def update(turn, service, quality):
         down(turn, NOTES)
         _run_notes(turn, version.line)
         return
-    said = _apply_file(turn, {service: version.line}, may_fail=version.is_broken)
+    said = _apply_file(turn, {service: version.line}, client, may_fail=version.is_broken)
     if version.is_broken:
         is_sure = turn.before[service].phase == RUNNING and not turn.has_rival
         is_sure = is_sure and not turn.year.list_awaited(DB if service == WEB else WEB)
@@ -85,7 +86,7 @@ def update(turn, service, quality):
         turn.expect_alerts(SUBJECTS[service], is_sure=is_sure, cause=cause, most=most)
 
 
-def _apply_file(turn, changed, *, may_fail=False):
+def _apply_file(turn, changed, client="compose", *, may_fail=False):
     """Write the Compose file and run `up`; return what that has printed."""
     year, file = turn.year, turn.server.project / "compose.yml"
     with year.writing:
@@ -95,7 +96,7 @@ def _apply_file(turn, changed, *, may_fail=False):
         for service, line in lines.items():
             year.named_lines[service].add(line)
     may_fail |= any(turn.before[one].version.is_broken or year.has_trap(one) for one in lines)
-    is_done, said = turn.run("compose", "up", "-d", may_fail=may_fail)
+    is_done, said = turn.run(client, "up", "-d", may_fail=may_fail)
     for service in lines:
         if f"update of {CONTAINERS[service]} was undone" not in said or turn.has_rival:
             turn.effects[service].append(_converge(turn, service, is_done, said))

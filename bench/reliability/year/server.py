@@ -28,6 +28,7 @@ from integration.harness import PATIENCE, SAMPAN, docker_cli
 from integration.internet.servers import Server
 from integration.points.holds import StoppingPoints
 from integration.recorder.inbox import Inbox
+from programs import program as find_tool
 from released.versions import find_program
 
 _ROOT_CERTIFICATE = "data/domains/caddy/storage/pki/authorities/local/root.crt"
@@ -105,9 +106,14 @@ class YearServer(Server):
         ]
 
     def run(self, program, *words):
-        """Return the status of `sampan`, `docker` or `compose`, and all that it has printed."""
-        compose = [self.client_program, "compose", "-p", "shop", "-f", self.project / "compose.yml"]
-        head = {"sampan": [self.client_program], "docker": [docker_cli()], "compose": compose}
+        """Return the status of a client, and all that it has printed."""
+        project = ["-p", "shop", "-f", self.project / "compose.yml"]
+        head = {
+            "sampan": [self.client_program],
+            "docker": [docker_cli()],
+            "compose": [self.client_program, "compose", *project],
+            "docker-compose": [find_tool("docker-compose"), *project],
+        }
         try:
             done = self._run([*head[program], *words], check=False, timeout=120)
         except subprocess.TimeoutExpired:

@@ -132,6 +132,10 @@ def describe_shop(server, lines):
         }
         for name in (DB, WEB)
     }
+    if not server.is_old:  # Docker Compose knows no `x-sampan`
+        services[DB]["labels"]["org.sampan.update.order"] = "rolling"
+        services[WEB]["labels"]["org.sampan.update.order"] = "rolling"
+        services[WEB]["labels"]["org.sampan.update.snapshot"] = "true"
     services[DB]["volumes"] = ["data:/data", f"{server.files}/flags:/flags:ro"]
     services[DB]["labels"]["org.sampan.backup.dump"] = _DUMP
     check = {"test": "wget -qO- 127.0.0.1", "start_period": "5s", "start_interval": "200ms"}

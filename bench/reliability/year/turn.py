@@ -12,6 +12,9 @@ from bench.reliability.year.services import NOTES, SERVICES
 from integration.harness import PATIENCE
 
 RULES = {}
+DOCKER_COMPOSE = "docker-compose"  # as an argument of a rule: its client
+# Docker Compose takes no turns with others who change the project, so the model can't judge those.
+_WITH_DOCKER_COMPOSE = {"write", "guest", "snapshot", "backup", "test", "job", "kill", "clock"}
 
 
 class Rule(NamedTuple):
@@ -56,6 +59,9 @@ def _find_project(words):
 
 
 def can_meet(words, other):
+    """Tell whether two rules may come in one step."""
+    if DOCKER_COMPOSE in words + other and may_touch(words, other):
+        return bool({words[0], other[0]} & _WITH_DOCKER_COMPOSE)
     is_apart = other[0] in RULES[words[0]].apart or words[0] in RULES[other[0]].apart
     return not (is_apart and may_touch(words, other))
 

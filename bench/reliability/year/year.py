@@ -218,7 +218,7 @@ class StepRun:
         with year.customers:
             if let_meet(self.step, self.turns, year.server.points):
                 year.meetings[self.step.point] += 1
-            is_calm = await_calmly(lambda: not laws.describe_unrest(year), laws.LIMIT_S * 2)
+            is_calm = await_calmly(lambda: not laws.describe_unrest(year), laws.LIMIT_S * 3)
         year.commands = sorted(one for turn in self.turns for one in turn.commands)
         if faults := [one for turn in self.turns for one in turn.faults]:
             return faults
