@@ -53,7 +53,13 @@ SERVERS = {
     ),
     "mysql": Server(
         "mysql",
-        ("-eMYSQL_ROOT_PASSWORD=pw", "-eMYSQL_DATABASE=shop", "--tmpfs=/var/lib/mysql", "mysql"),
+        (
+            "-eMYSQL_ROOT_PASSWORD=pw",
+            "-eMYSQL_ROOT_HOST=%",
+            "-eMYSQL_DATABASE=shop",
+            "--tmpfs=/var/lib/mysql",
+            "mysql",
+        ),
         ("mysql", "-h127.0.0.1", "-uroot", "-ppw", "-N", "shop", "-e"),
     ),
     "mongodb": Server(

@@ -4,7 +4,7 @@ from datetime import date, timedelta
 
 import pytest
 
-from sampan.backup.restic import ResticSnapshot
+from sampan.backup.restic import ResticFailed, ResticSnapshot
 from sampan.backup.retention import list_expired, select_backups
 from sampan.backup.settings import merge_settings
 from sampan.engine.backups.model import BackupSettings
@@ -58,3 +58,8 @@ def test_a_path_leaves_the_one_list_for_the_other():
     for path in ("/", "/proc/1", "/b/inside"):
         with pytest.raises(InvalidArgument):
             merge_settings(stored, {"include": [path]})
+
+
+def test_a_refused_removal_points_to_keeping_all():
+    assert "--keep all" in ResticFailed("forget", "server response: 403 Forbidden (403)").message
+    assert "--keep all" not in ResticFailed("forget", "snapshot 403f21ab is damaged").message
