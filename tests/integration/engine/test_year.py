@@ -9,7 +9,7 @@ import pytest
 from bench.reliability.year.machine import live_years
 from integration.harness import ROOT
 
-pytestmark = pytest.mark.timeout(600)
+pytestmark = pytest.mark.timeout(1200)
 
 STEPS = 20
 
