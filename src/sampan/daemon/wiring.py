@@ -34,6 +34,7 @@ from sampan.daemon.mechanisms import (
     start_mechanisms,
 )
 from sampan.daemon.swarm_seat import SwarmSeat
+from sampan.engine.containers.run.rename import Renamer
 from sampan.engine.info import EngineFacts, SystemInfo, backing_filesystem, read_machine_info
 from sampan.engine.updates.compose_updates import ComposeUpdates
 from sampan.engine.volumes import Volumes
@@ -324,6 +325,7 @@ def _encode_list(values: Sequence[str]) -> str:
 
 
 def _make_container_routes(core: Core, containers: ContainerWiring) -> list[EngineRoute]:
-    updates = ComposeUpdates(**core.shared, replacer=containers.replacer)
+    renamer = Renamer(**core.shared, networking=containers.replacer.handover.networking)
+    updates = ComposeUpdates(**core.shared, replacer=containers.replacer, renamer=renamer)
     wrapper = ComposeUpdateRoutes(updates=updates, lister=containers.lister)
     return wrapper.wrap(containers.make_routes())

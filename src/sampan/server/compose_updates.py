@@ -52,6 +52,8 @@ class ComposeUpdateRoutes(Collaborator, kw_only=True):
             handler = route.handler
             if endpoint == "POST /containers/create":
                 handler = partial(self._create, handler)
+            elif endpoint == "POST /containers/{id}/attach":  # lasts too long to count as a call
+                handler = partial(self._attach, handler)
             elif endpoint in wrappers:
                 handler = partial(self._hear, partial(wrappers[endpoint], handler), handler)
             wrapped.append(replace(route, handler=handler))
@@ -59,7 +61,7 @@ class ComposeUpdateRoutes(Collaborator, kw_only=True):
 
     async def _hear(self, wrapper: Handler, real: Handler, call: EngineCall) -> web.StreamResponse:
         """Call the wrapper while an update waits, and count the call as Compose's."""
-        if not self.updates.waiting or call.is_restricted:
+        if not (self.updates.waiting or self.updates.dropped) or call.is_restricted:
             return await real(call)
         is_exec = "/exec/" in call.request.path  # a hook, whose container the path doesn't name
         project = None if is_exec else self.updates.find_project(call.params.get("id", "?"))
@@ -72,6 +74,7 @@ class ComposeUpdateRoutes(Collaborator, kw_only=True):
         is_interim = name[12:13] == "_"
         if not is_interim or agent.startswith(_OWN_AGENT) or call.version < _ALL_NETWORKS_SINCE:
             return await real(call)
+        self.updates.check_not_updating(name)
         request = await call.optional_body(CreateRequest)
         old = self.updates.find_replaced(name, request) if request else None
         if request is None or old is None:
@@ -97,9 +100,21 @@ class ComposeUpdateRoutes(Collaborator, kw_only=True):
             return call.empty()
         return await real(call)
 
+    async def _attach(self, real: Handler, call: EngineCall) -> web.StreamResponse:
+        if self.updates.waiting and not call.is_restricted:
+            self.updates.note_attach(call.subject, _read_agent(call))
+        return await real(call)
+
     async def _list(self, real: Handler, call: EngineCall) -> web.StreamResponse:
+        agent = _read_agent(call)
+        for label in call.filters().get("label"):
+            if label.startswith(_PROJECT_FILTER):
+                await self.updates.recreate_attached(label.removeprefix(_PROJECT_FILTER), agent)
         project = _read_starting_project(call)
-        successors = self.updates.list_successors(project, _read_agent(call)) if project else {}
+        if not project:
+            return await real(call)
+        self.updates.check_not_dropped(project, agent)
+        successors = self.updates.list_successors(project, agent)
         if not successors:
             return await real(call)
         rows = await self.lister.rows(call.filters(), everything=True)

@@ -173,6 +173,66 @@ def test_without_the_label_or_with_an_obstacle_compose_recreates_as_ever(shop, c
     assert ("without a rolling update" in said) == ("others" in changes)
 
 
+@pytest.mark.parametrize("compose", BOTH, ids=lambda path: path.parent.name)
+def test_in_the_foreground_compose_follows_the_new_version(shop, compose):
+    script = "echo runs $$VERSION; [ $$VERSION = 1 ] && exec sleep 300; sleep 1; echo bye; exit 7"
+    shop.define(volumes=["data:/data"], command=["sh", "-c", script], depends_on={})
+    shop.run(compose, "1", "up", "-d", "web")
+    said = shop.run(compose, "2", "up", "--abort-on-container-exit", "web", status=7)
+    assert "bye" in said
+    assert shop.engine.read_state("shop-web-1")["ExitCode"] == 7
+    (change,) = shop.engine.call("GET", "/sampan/projects/shop/history")
+    assert not change.get("Failed")
+
+
+@pytest.mark.parametrize("compose", BOTH, ids=lambda path: path.parent.name)
+def test_start_refuses_when_the_created_version_was_dropped(shop, compose):
+    shop.run(compose, "1", "up", "-d")
+    shop.run(compose, "2", "create")
+    shop.run(compose, "2", "stop")
+    assert "docker compose up -d" in shop.run(compose, "2", "start", status=1)
+    assert shop.engine.read_state("shop-migrate-1")["Status"] == "created"
+    shop.run(compose, "2", "up", "-d")
+    assert shop.ask() == "2"
+
+
+def test_a_second_up_says_that_an_update_is_running(shop):
+    unready = {"test": "[ $$VERSION = 1 ]", "start_period": "5m"}
+    shop.define(volumes=["data:/data"], healthcheck=unready, depends_on={})
+    shop.run(COMPOSE_2, "1", "up", "-d", "web")
+    variables = os.environ | {"DOCKER_HOST": shop.engine.host, "VERSION": "2"}
+    with subprocess.Popen([COMPOSE_2, "-f", shop.file, "up", "-d", "web"], env=variables) as first:
+        try:
+            eventually(lambda: shop.engine.read_state("shop-web-1")["Pid"] == 0, 60)
+        finally:
+            first.kill()
+    assert "is still running" in shop.run(COMPOSE_2, "2", "up", "-d", "web", status=1)
+
+
+@pytest.mark.parametrize("flags", [[], ["--with-data"]])
+def test_a_rollback_runs_no_former_migration(shop, flags):
+    shop.define(volumes=["data:/data"])
+    shop.run(SAMPAN, "1", "up", "-d")
+    shop.run(SAMPAN, "unmigrated", "up", "-d", status=1)
+    shop.run(SAMPAN, "2", "up", "-d")
+    assert "Not run" in shop.run(SAMPAN, "", "rollback", *flags)
+    assert shop.ask() == "1"
+    assert shop.engine.read_state("shop-migrate-1")["Status"] == "created"
+    shop.run(SAMPAN, "3", "up", "-d")
+    assert shop.ask() == "3"
+
+
+def test_a_rollback_starts_the_others_and_names_who_is_down(shop):
+    worker = {"command": ["sh", "-c", "[ $$VERSION = bad ] && exec sleep 300"]}
+    worker |= {"depends_on": ["web"], "labels": {"org.sampan.update.monitor": "300ms"}}
+    shop.define({"worker": worker}, depends_on={}, labels={})
+    shop.run(SAMPAN, "bad", "create", "worker")
+    shop.run(SAMPAN, "2", "up", "-d", "worker")
+    shop.run(SAMPAN, "2", "stop")
+    assert "not ready: shop-web-1\n" in shop.run(SAMPAN, "", "rollback", status=1)
+    assert shop.engine.read_state("shop-worker-1")["Running"]
+
+
 def test_the_label_counts_for_sampan_compose_too(shop):
     shop.run(SAMPAN, "1", "up", "-d")
     with shop.losing_no_request():

@@ -1,16 +1,17 @@
 """Take services back to their containers, and their data, from before their last change."""
 
 import re
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 
 from sampan.compose.api import EngineApi, Json
-from sampan.compose.apply.progress import Progress
-from sampan.compose.apply.rolling import plan_pauses, record_change, replace_container
-from sampan.compose.model.labels import NUMBER, SERVICE
+from sampan.compose.apply.conditions import COMPLETED
+from sampan.compose.apply.progress import Progress, StepReporter, name_container
+from sampan.compose.apply.rolling import Pauses, plan_pauses, record_change, replace_container
+from sampan.compose.model.labels import DEPENDENCIES, NUMBER, SERVICE, parse_dependencies
 from sampan.compose.model.model import Project
 from sampan.compose.model.updates import SHARE
 from sampan.compose.plan.observe import ObservedContainer, list_containers
-from sampan.errors import NotFound
+from sampan.errors import Conflict, NotFound, SampanError
 from sampan.lib.labels import UPDATE_SETTING, read_labels
 
 
@@ -23,14 +24,17 @@ class Rollback:
     """One rollback of the `names`, by default of the last change. Creation raises NotFound.
 
     `versions` has the former container of each service that is replaced. After a failed update, or
-    after a rollback, the old one runs already, and `with_data` returns only the data.
+    after a rollback, the old one runs already, and `with_data` returns only the data. A service
+    whose end others await, such as a migration, gets its former container and isn't run.
     """
 
     def __init__(self, api: EngineApi, name: str, names: list[str], *, with_data: bool) -> None:
         self._api, self._name = api, name
         changes, present = api.list_changes(name), list_containers(api, name)
         changes = [one for one in changes if _list_services(one, with_data=with_data)]
-        self._done = _list_replaced_before_kill(changes, present) if with_data else set()
+        self._one_shots = _list_one_shots(changes, present)
+        lasting = [container for container in present if container.service not in self._one_shots]
+        self._done = _list_replaced_before_kill(changes, lasting) if with_data else set()
         self._has_data = with_data and not self._done
         self._changes = _choose(changes[:-1] if self._done else changes, names, with_data=with_data)
         undone = _map_undone(changes, self._changes) if self._has_data else {}
@@ -60,30 +64,54 @@ class Rollback:
 
     def replace(self, project: Project | None, progress: Progress) -> None:
         """Replace the containers; hooks come from the present `project`."""
-        api, starts = self._api, []
-        going = [one.id for one in self.replaced if one.name not in self._done]
+        api = self._api
+        starts: dict[str, Pauses] = {}
+        going = [container.id for container in self.replaced if container.name not in self._done]
         with record_change(api, self._name, "rollback", going):
-            stopped = [one.id for one in self.replaced if self._shares_with_replica(one)]
+            stopped = [container.id for container in self.replaced if self._stops_first(container)]
             for identifier in stopped:
                 api.stop_container(identifier)
-            for one in self.replaced:
-                service = project and project.all_services().get(one.service)
+            # One-shots come last: they stay `created`, which is no sign of a killed rollback.
+            in_order = sorted(self.replaced, key=lambda going: going.service in self._one_shots)
+            for container in in_order:
+                service = project and project.all_services().get(container.service)
                 pauses = plan_pauses(api, project, service) if project and service else {}
-                new = one.id
-                if one.id in going:
-                    host = api.inspect_container(one.id)["HostConfig"]
-                    request = _make_request(self.versions[one.service], one, host)
-                    if request["Files"]:
-                        pauses = {stage: pauses[stage] for stage in pauses.keys() - {"created"}}
-                    new = replace_container(api, progress, one.name, request, pauses)
+                if container.id in going:
+                    self._put_former(container, pauses, progress)
+                if container.service in self._one_shots:
+                    reporter = StepReporter(progress, name_container(container.name))
+                    reporter.warning("Not run", "the next `start` runs this former version")
                 # One that isn't alive may be the very version that didn't stay up.
-                if self._has_data or one.id in stopped or not one.alive:
-                    starts.append((new, pauses.get("started")))
-            for new, on_started in starts:  # last, so that a killed rollback can be told by them
-                api.start_container(new)
-                if on_started:
-                    on_started(new)
-                api.await_ready(new)  # the next may depend on it
+                elif self._has_data or container.id in stopped or not container.alive:
+                    starts[container.name] = pauses
+            self._start_all(starts)  # last, so that a killed rollback can be told by them
+
+    def _put_former(self, container: ObservedContainer, pauses: Pauses, progress: Progress) -> None:
+        host = self._api.inspect_container(container.id)["HostConfig"]
+        request = _make_request(self.versions[container.service], container, host)
+        if request["Files"]:
+            pauses = {stage: pauses[stage] for stage in pauses.keys() - {"created"}}
+        replace_container(self._api, progress, container.name, request, pauses)
+
+    def _start_all(self, starts: Mapping[str, Pauses]) -> None:
+        """Start the containers of these names. Raises Conflict, which names all that are down."""
+        failures = {}
+        for name, pauses in starts.items():
+            try:
+                self._api.start_container(name)
+                if on_started := pauses.get("started"):
+                    on_started(name)
+                self._api.await_ready(name)  # the next may depend on it
+            except SampanError as error:
+                failures[name] = error.message
+        if failures:
+            summary = f"rolled back, but DOWN or not ready: {', '.join(failures)}"
+            raise Conflict("\n".join([summary, *failures.values()]))
+
+    def _stops_first(self, container: ObservedContainer) -> bool:
+        if container.service in self._one_shots:
+            return container.alive  # or the engine would start its successor
+        return self._shares_with_replica(container)
 
     def _shares_with_replica(self, container: ObservedContainer) -> bool:
         """Return whether two versions would write to one volume, were its replicas rolled."""
@@ -98,6 +126,19 @@ class Rollback:
             if mount["RW"] and mount["Source"] and not mount["Source"].endswith(".sock")
         ]
         return len(set(written)) < len(written)
+
+
+def _list_one_shots(changes: list[Json], present: Sequence[ObservedContainer]) -> set[str]:
+    """Return the services whose end another awaits, now or before the last change."""
+    labels = [container.labels for container in present]
+    for change in changes[-1:]:
+        labels += [former["Config"]["Labels"] for former in change["Replaced"]]
+    awaited = set()
+    for own in labels:
+        for service, (condition, _) in parse_dependencies(own.get(DEPENDENCIES, "")).items():
+            if condition == COMPLETED:
+                awaited.add(service)
+    return awaited
 
 
 def _list_services(change: Json, *, with_data: bool) -> list[str]:

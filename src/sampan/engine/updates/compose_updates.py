@@ -11,6 +11,9 @@ Compose recreates all changed containers, and only then runs migrations and star
 Only the program that created the successor gets such answers. Every other call is real, and a real
 stop or removal calls the update off. So does Compose's silence. Nothing here is stored: the next
 daemon undoes a successor that hasn't started.
+
+In the foreground, Compose attaches to the old container and takes its end for the service's. Then
+the calls that were only answered are done after all, before Compose's next list.
 """
 
 import asyncio
@@ -24,11 +27,12 @@ from msgspec import Struct, field
 
 from sampan.engine.containers.create.validate import parse_container_mode
 from sampan.engine.containers.record import Container
+from sampan.engine.containers.run.rename import Renamer
 from sampan.engine.containers.verb import ContainerVerb
 from sampan.engine.updates.policy import ReplacePolicy, read_policy
 from sampan.engine.updates.readiness import check_wanted
 from sampan.engine.updates.replacer import ReplaceOptions, Replacer
-from sampan.errors import Conflict, SampanError
+from sampan.errors import Conflict, NotModified, SampanError
 from sampan.lib.ids import ContainerId, short
 from sampan.lib.labels import COMPOSE, UPDATE_SETTING, read_labels
 from sampan.wire.containers import CreateRequest, HostSettings
@@ -62,6 +66,7 @@ class WaitingUpdate(Struct, kw_only=True):
     step: ComposeStep = ComposeStep.CREATED
     new_id: ContainerId | None = None
     is_superseded: bool = False
+    is_attached: bool = False  # Compose runs in the foreground
     failure: Exception | None = None
     created: asyncio.Event = field(default_factory=asyncio.Event)  # also set after a failure
     started: asyncio.Event = field(default_factory=asyncio.Event)
@@ -70,8 +75,19 @@ class WaitingUpdate(Struct, kw_only=True):
 
 class ComposeUpdates(ContainerVerb, kw_only=True):
     replacer: Replacer
+    renamer: Renamer
     waiting: dict[ContainerId, WaitingUpdate] = field(default_factory=dict)  # by the old one's id
+    dropped: dict[ContainerId, WaitingUpdate] = field(default_factory=dict)  # by `create` alone
     _creating: dict[str, asyncio.Lock] = field(default_factory=dict)  # by project
+
+    def check_not_updating(self, name: str) -> None:
+        """Raise Conflict if an update that can't give way has taken the name of a successor."""
+        holder = self._find_container(name)
+        if holder is None or holder.name != name or holder.succession is None:
+            return
+        update = self.waiting.get(holder.part.other)
+        if update is None or update.step is ComposeStep.STARTED:
+            raise _refuse_second(holder.known_name)
 
     def find_replaced(self, name: str, request: CreateRequest) -> Container | None:
         """Return the container that this creation of Compose's is to update, if it can be one."""
@@ -108,15 +124,16 @@ class ComposeUpdates(ContainerVerb, kw_only=True):
         async with self._creating.setdefault(old.project, asyncio.Lock()):
             if earlier := self.waiting.get(old.id):
                 if earlier.step is ComposeStep.STARTED:
-                    raise Conflict(f"container {old.name} is already being replaced")
+                    raise _refuse_second(old.name)
                 earlier.is_superseded = True
                 await earlier.settled.wait()
+            self.dropped.pop(old.id, None)
             await self._note_change(old, request, agent)
             update = self.waiting[old.id] = WaitingUpdate(old=old, agent=agent)
             options = ReplaceOptions(
                 platform=platform,
                 renew_volumes=True,  # Compose names the volumes that it wants carried over
-                listener=partial(self._hear_stage, update),
+                listener=partial(self._hear_stage, update, request, platform),
             )
             self.background.spawn(self._run(update, request, options), what=f"update {old.name}")
             await update.created.wait()
@@ -159,15 +176,77 @@ class ComposeUpdates(ContainerVerb, kw_only=True):
         update.settled.set()
 
     async def _hear_stage(
-        self, update: WaitingUpdate, stage: str, container: Container, _detail: str
+        self,
+        update: WaitingUpdate,
+        request: CreateRequest,
+        platform: str | None,
+        stage: str,
+        container: Container,
+        _detail: str,
     ) -> None:
         if stage == "created":
             update.new_id = container.id
             update.heard_s = time.monotonic()
             update.created.set()
-            await self._await_start(update, container)
+            try:
+                await self._await_start(update, container)
+            except Conflict:
+                self._note_drop(update)
+                raise
+            if update.is_attached:
+                await self._recreate(update.old, container, request, platform)
+                raise Conflict("Docker Compose runs in the foreground")  # ends the update
         elif stage == "switched":
             self._settle(update)
+
+    def _note_drop(self, update: WaitingUpdate) -> None:
+        """Remember an update that Compose has created and never set out to start."""
+        for identifier in [old_id for old_id in self.dropped if old_id not in self.registry]:
+            del self.dropped[identifier]
+        if update.step is ComposeStep.RENAMED and not update.is_superseded:
+            self.dropped[update.old.id] = update
+
+    def check_not_dropped(self, project: str, agent: str) -> None:
+        """Raise Conflict, once, if Compose would start an old container for one that it created."""
+        names = []
+        for old_id, update in list(self.dropped.items()):
+            if update.agent == agent and update.old.project == project:
+                del self.dropped[old_id]
+                if old_id in self.registry:
+                    names.append(update.old.name)
+        if names:
+            raise Conflict(
+                f"nothing was started: the new version of {', '.join(names)} was created earlier, "
+                "and was dropped since no start followed; run `docker compose up -d` now"
+            )
+
+    def note_attach(self, text: str, agent: str) -> None:
+        """Note that Compose attaches to a container which it believes to have removed."""
+        update = self._find_update(text, is_new=False)
+        if update and update.agent == agent and update.step is ComposeStep.RENAMED:
+            update.is_attached = True
+
+    async def recreate_attached(self, project: str, agent: str) -> None:
+        """Have the containers to which Compose has attached recreated, and wait for that."""
+        attached = [update for update in self._list_of(project, agent) if update.is_attached]
+        for update in attached:
+            update.step = ComposeStep.STARTED
+            update.started.set()
+        for update in attached:
+            await update.settled.wait()
+            if update.failure is not None and update.old.id in self.registry:
+                raise update.failure
+
+    async def _recreate(
+        self, old: Container, hidden: Container, request: CreateRequest, platform: str | None
+    ) -> None:
+        """Replace a container by an unstarted one, as Docker would have done."""
+        interim = f"{short(hidden.id)}_{old.name}"
+        made = await self.replacer.creator.create(request, name=interim, platform=platform)
+        with suppress(NotModified):
+            await self.replacer.stopper.stop(old.id)
+        await self.replacer.remover.remove(old.id, force=True)  # with the hidden one
+        await self.renamer.rename(made.id, old.name)
 
     async def _await_start(self, update: WaitingUpdate, new: Container) -> None:
         """Hold the update until Compose's start. Raises Conflict if that will not come."""
@@ -257,6 +336,12 @@ class ComposeUpdates(ContainerVerb, kw_only=True):
             return self.registry.find(text)
         except SampanError:  # the real verb says what is wrong with the name
             return None
+
+
+def _refuse_second(name: str) -> Conflict:
+    return Conflict(
+        f"an update of {name} is still running, and goes on by itself: try again when it has ended"
+    )
 
 
 def _read_policy(request: CreateRequest) -> ReplacePolicy:

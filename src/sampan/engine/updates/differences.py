@@ -2,7 +2,7 @@
 
 import re
 
-from msgspec.structs import asdict
+from msgspec.structs import asdict, replace
 
 from sampan.lib.ids import short
 from sampan.lib.labels import COMPOSE
@@ -12,7 +12,7 @@ from sampan.wire.replacement import ReplacedContainer
 _ANONYMOUS = re.compile(r"([0-9a-f]{64})?")  # such a volume gets its name when it is passed on
 _WORDS = {"Cmd": "command", "Binds": "mounts", "ExposedPorts": "ports", "PortBindings": "ports"}
 _WORDS |= {"NetworkingConfig": "networks", "Volumes": "mounts"}
-_TOLD_APART = frozenset({"Env", "HostConfig", "Image"})
+_TOLD_APART = frozenset({"ConsoleSize", "Env", "HostConfig", "Image"})
 
 
 def describe_differences(before: ReplacedContainer, after: ReplacedContainer) -> str:
@@ -22,8 +22,10 @@ def describe_differences(before: ReplacedContainer, after: ReplacedContainer) ->
     words = [_name(key) for key in sorted({*old, *new}) if old.get(key) != new.get(key)]
     if before.Config.Image != after.Config.Image:
         words.insert(0, f"image {before.Config.Image} -> {after.Config.Image}")
-    elif before.Images != after.Images:
+    elif before.Images[0] != after.Images[0]:
         words.insert(0, f"image {short(before.Images[0][7:])} -> {short(after.Images[0][7:])}")
+    if {*before.Images[1:]} != {*after.Images[1:]}:
+        words.append("mounted files")
     if {*before.Files} != {*after.Files}:
         words.append("configs or secrets")
     return ", ".join(dict.fromkeys(words)) or "recreated"
@@ -33,8 +35,12 @@ def _read_settings(request: CreateRequest) -> dict[str, object]:
     """Return the settings that are set, with `$NAME` for each variable."""
     settings = asdict(request) | asdict(request.HostConfig)
     settings |= {f"${variable.partition('=')[0]}": variable for variable in request.Env or ()}
-    mounts = request.HostConfig.Mounts or ()
-    settings["Mounts"] = [mount for mount in mounts if not _ANONYMOUS.fullmatch(mount.Source)]
+    settings["Binds"] = sorted(request.HostConfig.Binds or ())  # Docker Compose shuffles them
+    settings["Mounts"] = {
+        mount.Target: replace(mount, Source="") if mount.Type == "image" else mount
+        for mount in request.HostConfig.Mounts or ()
+        if mount.Type == "image" or not _ANONYMOUS.fullmatch(mount.Source)
+    }
     labels = request.Labels or {}
     settings["Labels"] = {key: labels[key] for key in labels if not key.startswith(COMPOSE)}
     return {key: value for key, value in settings.items() if value and key not in _TOLD_APART}
