@@ -15,12 +15,14 @@ from sampan.backup.parents import make_parents, note_parents, resolve_saved, res
 from sampan.backup.scanning import scan_tree
 from sampan.backup.session import BackupSession, explain, locate_data
 from sampan.backup.staging import fetch_trees
+from sampan.backup.stale_mounts import list_stale_mounts
 from sampan.backup.targets import SavedTarget, find_target
 from sampan.client.errors import EngineError
 from sampan.engine.backups.model import BackupRequest
 from sampan.engine.backups.sources import explain_emptied, find_folder, is_within, list_mounted
 from sampan.engine.definitions.model import EngineDefinitions
 from sampan.errors import Conflict
+from sampan.linux.mountinfo import find_mount
 from sampan.volumes.model import LocalVolume
 from sampan.volumes.snapshots import DATA, VolumeSnapshots, name_replaced
 from sampan.wire import codec
@@ -148,8 +150,11 @@ class FileRestorer:
 
     def _fetch(self, wanted: Sequence[tuple[SavedTree, Path]]) -> list[Path]:
         """Fetch the trees to where no container can change them."""
-        for tree, _ in wanted:
+        for tree, target in wanted:
             self._warn_of_lacks(tree)
+            disk = Path(tree.disk or "/")
+            if target.is_relative_to(disk) and find_mount(disk).point != str(disk.resolve()):
+                send(warning=f"Warning: {tree.title} lay on a disk at {disk}, which isn't mounted")
         engine = locate_data(self._session.client)
         reached = [
             place
@@ -198,6 +203,12 @@ class FileRestorer:
                 self._tell_kept(kept)
         is_copy = tree.engine_file and str(target) != tree.path
         send(text=f"Restored {tree.title} as {target}" if is_copy else f"Restored {tree.title}")
+        self._check_seen(target)
+
+    def _check_seen(self, target: Path) -> None:
+        """Note as a problem each running container that goes on with a deleted file or folder."""
+        for stale in list_stale_mounts(locate_data(self._session.client), [str(target)]):
+            self._session.problems[f"container {stale.container}"] = f"{stale.reason}: restart it"
 
     def _move_back(self, tree: SavedTree, kept: Path, target: Path) -> None:
         """Move the paths that backups leave out from the former content into the restored one."""
@@ -293,5 +304,6 @@ class FileRestorer:
             if kept := placing.put_tree(work, source, root.joinpath(*parts), replace=is_replaced):
                 self._tell_kept(kept)
         send(text=f"Restored {'/'.join(saved.parts)} in {tree.title}")
+        self._check_seen(root.joinpath(*parts))
         if request.rename and "." in request.rename:
             send(warning=f"To get a file instead of a volume, write --as ./{request.rename}")

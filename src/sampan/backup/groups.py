@@ -1,5 +1,7 @@
 """Plan a backup: measure its sources, and group them by what must be saved as of one moment."""
 
+from pathlib import Path
+
 from msgspec.structs import replace
 
 from sampan.backup.model import BackupIndex, SavedGroup, SavedServer, SavedTree, select_outermost
@@ -18,6 +20,7 @@ from sampan.engine.backups.sources import (
     is_within,
     list_mounted,
 )
+from sampan.linux.mountinfo import find_mount
 
 MOST_UNASKED_BYTES = 10 * 10**9
 
@@ -36,6 +39,7 @@ def measure_source(
         users=sorted(source.users),
         excluded=[path.removeprefix(source.path) for path in source.excluded],
         patterns=source.patterns,
+        disk="" if source.volume else find_mount(Path(source.path)).point,
     )
     most_bytes = 0 if source.volume or source.is_expected else MOST_UNASKED_BYTES
     rescan(tree, most_bytes=0 if is_whole else most_bytes, note=note)

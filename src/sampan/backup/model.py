@@ -63,6 +63,7 @@ class SavedTree(Struct, kw_only=True, omit_defaults=True, eq=False):
     disk_bytes: int = 0
     sign: int | None = None
     has_data: bool | None = None
+    disk: str = ""  # the mount point of its file system
     flaw: str = ""
 
     @property
@@ -91,6 +92,7 @@ class SavedTree(Struct, kw_only=True, omit_defaults=True, eq=False):
         part.snapshot = self.snapshot
         part.changes = self.changes
         part.flaw = self.flaw
+        part.disk = part.disk or self.disk
         return part
 
 

@@ -10,6 +10,7 @@ from msgspec import Struct
 
 from sampan.backup.layers import list_files
 from sampan.backup.model import BackupIndex, SavedTree
+from sampan.backup.output import send
 from sampan.backup.restic import Restic
 from sampan.engine.backups.sources import is_within
 from sampan.engine.definitions.model import ContainerDefinition, ResolvedMount
@@ -36,9 +37,9 @@ def find_target(restic: Restic, index: BackupIndex, text: str) -> SavedTarget:
         return _find_path(index, text)
     name, _, file = text.partition(":")
     volumes = {tree.volume: tree for tree in index.trees if tree.volume}
-    container = None if name in volumes or not file else find_container(index, name)
-    if container and (target := _find_in_mounts(index, container.Mounts, file)):
-        return target
+    container = find_container(index, name) if file.startswith("/") else None
+    if container and _find_mount(container.Mounts, file):
+        return _find_in_container(restic, index, container, text)
     short_names = {
         volume.Name: (volume.Labels or {}).get(f"{COMPOSE}volume", "")
         for volume in index.definitions.Volumes
@@ -46,10 +47,8 @@ def find_target(restic: Restic, index: BackupIndex, text: str) -> SavedTarget:
     volume = _choose(name, dict.fromkeys(volumes, "") | short_names)
     if volume in volumes:
         return _find_in_volume(restic, index, volumes[volume], file)
-    if container:
-        places = ", ".join(sorted(mount.Destination for mount in container.Mounts)) or "nothing"
-        hint = f"only mounts are saved, and it mounts {places}"
-        raise NotFound(f"the backup has no {file} of container {container.Name}", hint=hint)
+    if container := container or find_container(index, name):
+        raise _refuse_unsaved(container, file)
     raise _refuse_unknown(text)
 
 
@@ -83,17 +82,63 @@ def _find_in_volume(restic: Restic, index: BackupIndex, tree: SavedTree, file: s
     for container in index.definitions.Containers:
         mounts += [mount for mount in container.Mounts if mount.Name == tree.volume]
     inside = _find_in_mounts(index, mounts, file) if file.startswith("/") else None
-    if inside and not list_files(restic, target.narrow()):
+    if not inside:
+        return target
+    if not list_files(restic, target.narrow()):
         return inside
+    if inside.narrow().path != target.narrow().path and list_files(restic, inside.narrow()):
+        raise _refuse_ambiguous(f"{tree.volume}:{file}", inside)
     return target
+
+
+def _find_in_container(
+    restic: Restic, index: BackupIndex, container: ContainerDefinition, text: str
+) -> SavedTarget:
+    """Return a path in a container's mount, unless a volume of the same name has that path too."""
+    name, _, file = text.partition(":")
+    target = _find_in_mounts(index, container.Mounts, file)
+    for tree in index.trees:
+        if tree.volume == name:
+            other = SavedTarget(tree, _split(file)).narrow()
+            is_same = target and target.narrow().path == other.path
+            if not is_same and list_files(restic, other):
+                raise _refuse_ambiguous(text, target)
+    if target is None:
+        raise _refuse_unsaved(container, file)
+    path = "/".join(["", *_split(file)])
+    for place in sorted(mount.Destination for mount in container.Mounts):
+        if place != path and is_within(place, [path]):
+            send(warning=f"Warning: {name}:{place} is a mount of its own, and is left out")
+    return target
+
+
+def _refuse_ambiguous(text: str, inside: SavedTarget | None) -> InvalidArgument:
+    name, _, file = text.partition(":")
+    hint = f"for the path from the top of the volume, write {name}:{file.lstrip('/')}"
+    if inside and inside.tree.volume:
+        hint += f"; for that in the container, {inside.tree.volume}:{'/'.join(inside.parts)}"
+    elif inside:
+        hint += f"; for that in the container, {inside.narrow().path}"
+    return InvalidArgument(f"{text} is a path both in a volume and in a container", hint=hint)
+
+
+def _refuse_unsaved(container: ContainerDefinition, file: str) -> NotFound:
+    places = ", ".join(sorted(mount.Destination for mount in container.Mounts)) or "nothing"
+    hint = f"give a whole path in a mount that is saved; it mounts {places}"
+    return NotFound(f"the backup has no {file} of container {container.Name}", hint=hint)
+
+
+def _find_mount(mounts: list[ResolvedMount], file: str) -> ResolvedMount | None:
+    path = "/".join(["", *_split(file)])
+    around = [mount for mount in mounts if is_within(path, [mount.Destination])]
+    return max(around, key=lambda mount: len(mount.Destination), default=None)
 
 
 def _find_in_mounts(
     index: BackupIndex, mounts: list[ResolvedMount], file: str
 ) -> SavedTarget | None:
     path = "/".join(["", *_split(file)])
-    around = [mount for mount in mounts if is_within(path, [mount.Destination])]
-    mount = max(around, key=lambda mount: len(mount.Destination), default=None)
+    mount = _find_mount(mounts, file)
     if mount is None or not mount.Source or not index.find_tree(mount.Source):
         return None
     rest = path.removeprefix(mount.Destination.rstrip("/"))

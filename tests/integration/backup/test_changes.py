@@ -152,3 +152,15 @@ def test_a_tree_that_is_one_file_has_changes_too(session, tmp_path):
     steps = {"before_reading": list, "in_pause": lambda: file.write_text("third")}
     [tree] = save(session, [file], before_pause=lambda: file.write_text("second"), **steps)
     assert fetch_trees(session, [(tree, session.work / "x")], ())[0].read_text() == "second"
+
+
+def test_hard_links_stay_together_when_a_folder_is_renamed(session, tmp_path):
+    root = tmp_path / "tree"
+    write_files(root, {"loading/film": "text"})
+    (root / "film").hardlink_to(root / "loading/film")
+    steps = {"before_reading": list, "in_pause": list}
+    [tree] = save(
+        session, [root], before_pause=lambda: (root / "loading").rename(root / "done"), **steps
+    )
+    [place] = fetch_trees(session, [(tree, session.work / "x")], ())
+    assert (place / "film").samefile(place / "done/film")

@@ -116,12 +116,15 @@ class ChangeCopy:
         changed: dict[str, os.stat_result] = {}
         folders = {}
         names = defaultdict(list)
+        linked: dict[tuple[int, int], dict[str, os.stat_result]] = defaultdict(dict)
 
         def note(path: str, facts: os.stat_result) -> None:
             parent, _, name = path.rpartition("/")
             is_folder = stat.S_ISDIR(facts.st_mode)
             if is_folder:
                 folders[path] = facts
+            elif facts.st_nlink > 1 and stat.S_ISREG(facts.st_mode):
+                linked[facts.st_dev, facts.st_ino][path] = facts
             names[parent].append(f"{name}/" if is_folder else name)
             reported = path if is_folder or stat.S_ISREG(facts.st_mode) else parent
             is_saved = signs.get(path) == sign_entry(facts) and self._reading.has(reported)
@@ -129,6 +132,9 @@ class ChangeCopy:
                 changed[path] = facts
 
         self._scan = scan_tree(root, self.tree.get_exclusions(root), watch, note=note)
+        for twins in linked.values():  # hard links stay together only in one snapshot
+            if not changed.keys().isdisjoint(twins):
+                changed.update(twins)
         for path in list(changed):
             parent = path.rpartition("/")[0]
             while parent in folders and parent not in changed:

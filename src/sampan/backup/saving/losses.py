@@ -2,7 +2,8 @@
 
 A place that has lost a file system is a lack. One that was merely emptied may be a cache: the
 backup is complete, but the last one with the content stays. Either lasts until the data is back,
-or until `--include` or `--exclude` names the place. The backups' places.json has what is known.
+or until `--include` or `--exclude` names the place. So does the last backup of a path whose
+containers are gone, as after `compose down`. The backups' places.json has what is known.
 """
 
 import os
@@ -10,10 +11,12 @@ from collections.abc import Collection, Sequence
 from pathlib import Path
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from sampan.backup.model import SavedTree
+from sampan.backup.stale_mounts import list_stale_mounts
 from sampan.engine.backups.model import read_record, write_record
-from sampan.engine.backups.sources import MISSING, DataSource, is_within
+from sampan.engine.backups.sources import MISSING, DataSource, EngineData, is_within
 from sampan.linux.mountinfo import find_mount
 from sampan.linux.mounts import list_mounts_below
 
@@ -21,22 +24,33 @@ _WITHOUT_DATA = frozenset({"autofs", "overlay", "nsfs", "proc", "sysfs", "devtmp
 
 
 class KnownPlace(Struct, frozen=True):
-    """A place as the last `backup` with its content had it. `disks` are mount points."""
+    """A place as the last `backup` with its content had it. `disks` are mount points.
+
+    It `is_passing` if only containers with `--rm` used it, and `is_dropped` once none does.
+    """
 
     disks: list[str]
     entries: int
     has_data: bool
     backup: str
+    is_passing: bool = False
+    is_dropped: bool = False
 
 
 class KnownPlaces:
     """The places of earlier backups by their names, without those that the user has `settled`."""
 
     def __init__(
-        self, folder: Path, sources: Sequence[DataSource], settled: Collection[str]
+        self,
+        folder: Path,
+        engine: EngineData,
+        sources: Sequence[DataSource],
+        settled: Collection[str],
     ) -> None:
         self._file = folder / "places.json"
         self._known = read_record(self._file, dict[str, KnownPlace])
+        self._listed = {source.path for source in sources}
+        self._passing = {user.name for user in engine.users if user.is_passing}
         self._sources = [source for source in sources if source.left_out in {"", MISSING}]
         paths = [os.path.realpath(name) for name in settled if name.startswith("/")]
         for source in self._sources:
@@ -45,8 +59,10 @@ class KnownPlaces:
             if known and (is_named or set(known.disks) & set(paths)):
                 del self._known[source.name]
 
-    def find_lost(self) -> dict[str, str]:
-        """Return by their names why some places lack a file system that they had."""
+    def find_lost(self, engine: EngineData) -> dict[str, str]:
+        """Return by their names why some places aren't what their paths lead to: they lack a file
+        system that they had, or a running container has another folder.
+        """
         mounted = _list_disks(list_mounts_below(Path("/")), self._list_known_disks())
         lost = {}
         for source in self._sources:
@@ -57,7 +73,31 @@ class KnownPlaces:
                         f"the disk at {disk} isn't mounted: mount it, or accept that with "
                         f"--{'exclude' if source.lack else 'include'} {source.name}"
                     )
+        for stale in list_stale_mounts(engine, [source.path for source in self._sources]):
+            for source in self._sources if stale.holds_data else ():
+                is_own = stale.container in source.users and is_within(stale.path, [source.path])
+                if is_own and not is_within(stale.path, source.excluded):
+                    lost[source.name] = f"{stale.reason}: copy out what it has, and restart it"
         return lost
+
+    def find_dropped(
+        self, trees: Sequence[SavedTree], backups: Collection[str], excluded: Collection[str]
+    ) -> dict[str, str]:
+        """Return for each path that no container uses any more which of the `backups` has it.
+
+        A path that was deleted together with its containers isn't missed.
+        """
+        mounted = _list_disks(list_mounts_below(Path("/")), self._list_known_disks())
+        left_out = [os.path.realpath(name) for name in excluded if name.startswith("/")]
+        dropped = {}
+        for path, known in self._known.items():
+            if path[0] != "/" or path in self._listed or is_within(path, left_out):
+                continue
+            is_kept = known.has_data and not known.is_passing and known.backup in backups
+            is_missed = known.is_dropped or os.path.lexists(path) or set(known.disks) - mounted
+            if is_kept and is_missed and not any(tree.holds(path) for tree in trees):
+                dropped[path] = known.backup
+        return dropped
 
     def _list_known_disks(self) -> set[str]:
         return {disk for known in self._known.values() for disk in known.disks}
@@ -78,7 +118,13 @@ class KnownPlaces:
                 emptied[source.name] = known.backup
         return emptied
 
-    def store(self, trees: Sequence[SavedTree], backup: str, lacking: Collection[str]) -> None:
+    def store(
+        self,
+        trees: Sequence[SavedTree],
+        backup: str,
+        lacking: Collection[str],
+        dropped: Collection[str],
+    ) -> None:
         """Note the places as a new backup has them, except those whose content it is `lacking`."""
         by_path = _map_trees(trees)
         points = list_mounts_below(Path("/"))
@@ -89,11 +135,13 @@ class KnownPlaces:
                 above = max(around, key=len, default="/")
                 near = {above, *filter(tree.holds, points)} - {"/"}
                 disks = sorted(_list_disks(points, near))
-                known = KnownPlace(disks, tree.entries, bool(tree.has_data), backup)
+                is_passing = bool(source.users) and source.users <= self._passing
+                known = KnownPlace(disks, tree.entries, bool(tree.has_data), backup, is_passing)
                 self._known[source.name] = known
         names = {source.name for source in self._sources}
         # A project may come back after `down`, and its disk may not.
         kept = {name: known for name, known in self._known.items() if name in names or known.disks}
+        kept |= {path: replace(self._known[path], is_dropped=True) for path in dropped}
         write_record(self._file, kept)
 
 

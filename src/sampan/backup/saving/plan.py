@@ -38,7 +38,7 @@ def list_plan(
         measured.append((source, tree))
         if tree and not source.left_out and any(user.writes_to(tree.path) for user in running):
             _warn_of_pause(tree, sum(first.busy.values()), folder)
-    lost = KnownPlaces(folder, sources, settled).find_lost()
+    lost = KnownPlaces(folder, engine, sources, settled).find_lost(engine)
     own = plan_engine_files(engine)
     measured += [(DataSource(path=tree.path, users={"the engine"}), tree) for tree in own]
     warn_of_gaps(client, engine, sources, own)

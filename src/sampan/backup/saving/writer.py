@@ -24,7 +24,7 @@ from sampan.backup.saving.pausing import WriterPause, pause_writers
 from sampan.backup.saving.reading import TreeReader, hash_text
 from sampan.backup.session import INDEX, BackupSession, locate_data
 from sampan.engine.backups.model import JobOutcome
-from sampan.engine.backups.sources import DataUser, explain_emptied, list_sources
+from sampan.engine.backups.sources import DataUser, explain_dropped, explain_emptied, list_sources
 from sampan.lib.labels import BACKUP, BACKUP_DUMP, read_labels
 from sampan.lib.units import human_size
 
@@ -52,7 +52,7 @@ class BackupWriter:
         }
         engine = locate_data(session.client)
         self._sources = list_sources(engine, session.settings)
-        self._places = KnownPlaces(session.work.parent, self._sources, settled)
+        self._places = KnownPlaces(session.work.parent, engine, self._sources, settled)
         first = FirstScan()
         self._index = plan_index(engine, self._sources, first.note)
         warn_of_gaps(session.client, engine, self._sources, self._index.trees)
@@ -97,8 +97,9 @@ class BackupWriter:
                 index.images[image] = known.get(image) or self._save_image(image, name)
                 index.tags[image] = found.RepoTags if (found := session.find_image(image)) else []
         outcome = self._check()
-        outcome = replace(outcome, backup=self._commit(), is_complete=not session.problems)
-        self._places.store(index.trees, outcome.backup, [*outcome.unsaved, *outcome.emptied])
+        outcome = replace(outcome, backup=self._commit(outcome), is_complete=not session.problems)
+        lacking = [*outcome.unsaved, *outcome.emptied]
+        self._places.store(index.trees, outcome.backup, lacking, outcome.dropped)
         if session.settings.keep != retention.KEEP_ALL:
             with session.attempt("removing old backups"):
                 self._forget()
@@ -185,14 +186,18 @@ class BackupWriter:
             Volumes=[one for one in self._definitions.Volumes if one.Name in present],
             Containers=list(self._containers.values()),
         )
-        return JobOutcome(saved=saved, unsaved=unsaved, emptied=index.emptied)
+        backups = {backup.short_id for backup in self._own}
+        dropped = self._places.find_dropped(index.trees, backups, self._session.settings.exclude)
+        for sentence in explain_dropped(dropped):
+            send(warning=f"Warning: {sentence}")
+        return JobOutcome(saved=saved, unsaved=unsaved, emptied=index.emptied, dropped=dropped)
 
     def _note_losses(self) -> dict[str, str]:
-        """Note the places that were emptied. Give those that have lost a disk a flaw, and return
+        """Note the places that were emptied. Give those that are lost a flaw, and return
         the reasons by their names.
         """
         index = self._index
-        lost = self._places.find_lost()
+        lost = self._places.find_lost(locate_data(self._session.client))
         for source in self._sources:
             if source.name in lost and (tree := index.find_tree(source.path)):
                 tree.flaw = tree.flaw or lost[source.name]
@@ -203,12 +208,12 @@ class BackupWriter:
                 send(warning=f"Warning: {explain_emptied(name, backup)}")
         return lost
 
-    def _commit(self) -> str:
+    def _commit(self, outcome: JobOutcome) -> str:
         """Save the index, and return the backup's id."""
         index, problems = self._index, self._session.problems
         index.problems = problems
         index.settings = replace(self._session.settings, repository="", key="", environment={})
-        emptied = [f"emptied {name}" for name in index.emptied]
+        emptied = [f"emptied {name}" for name in [*outcome.emptied, *outcome.dropped]]
         serials = (int(one.facts.get("serial", 0)) for one in self._own)
         facts = {
             "sampan": "index",

@@ -12,6 +12,7 @@ from sampan.engine.backups.sources import (
     EXCLUDED,
     DataUser,
     EngineData,
+    explain_dropped,
     explain_emptied,
     explain_idle_dumps,
     list_job_mounts,
@@ -107,6 +108,10 @@ class BackupCoverage(Collaborator, kw_only=True):
         for name, backup in self.results.state.emptied.items():
             text = f"{explain_emptied(name, backup)}. If it may be empty, say so"
             advice.append(Advice(text, shlex.join(["sampan", "backup", "--include", name])))
+        advice += [
+            Advice(f"{text}. To go on saving them", "sampan backup --include PATH")
+            for text in explain_dropped(self.results.state.dropped)
+        ]
         return advice
 
     async def describe(self) -> BackupStatus:
@@ -153,6 +158,7 @@ def _describe_user(container: Container) -> DataUser:
         has_run=bool(container.state.started_ns),
         is_passing=container.auto_remove or container.kind is JOB_RUN,
         is_running=container.state.running,
+        pid=container.state.pid,
         has_long_ended=container.state.status == "exited"
         and container.state.finished_ns + _DAY_NS < now_ns(),
         has_idle_dump=bool(has_dump) and BACKUP_DUMP not in container.own_labels,

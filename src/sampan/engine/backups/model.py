@@ -100,6 +100,7 @@ class JobOutcome(Struct, frozen=True, kw_only=True):
     saved: list[str] = []
     unsaved: dict[str, str] = {}
     emptied: dict[str, str] = {}  # by volume or path, the last backup with its content
+    dropped: dict[str, str] = {}  # the same for the paths that are no longer saved
     untested: list[str] = []  # what a restore test couldn't try
     last_good: "BackupRun | None" = None
 
@@ -131,6 +132,7 @@ class BackupState(Struct, kw_only=True):
     saved: list[str] = []
     unsaved: dict[str, str] = {}
     emptied: dict[str, str] = {}
+    dropped: dict[str, str] = {}
     is_recalled: bool = False
 
     @property

@@ -73,6 +73,7 @@ class BackupResults(ContainerVerb, kw_only=True):
                 state.saved = outcome.saved
                 state.unsaved = outcome.unsaved
                 state.emptied = outcome.emptied
+                state.dropped = outcome.dropped
             if not outcome.is_complete:
                 await self.add(kind, "incomplete" if backup else "failed", backup, error)
                 return

@@ -65,6 +65,7 @@ class DataUser(Struct, frozen=True):
     has_long_ended: bool = False
     written: list[str] = []
     read: list[str] = []
+    pid: int = 0
 
     def writes_to(self, path: str) -> bool:
         """Return whether a writable mount of the user overlaps a resolved path."""
@@ -166,6 +167,19 @@ def explain_idle_dumps(engine: EngineData) -> list[str]:
 def explain_emptied(name: str, backup: str) -> str:
     title = name if name.startswith("/") else f"volume {name}"
     return f"{title} was emptied; backup {backup} has its content, and stays"
+
+
+def explain_dropped(dropped: Mapping[str, str]) -> list[str]:
+    """Return a sentence for each backup that is the last one with some of these paths."""
+    sentences = []
+    for backup in sorted(set(dropped.values())):
+        paths = sorted(path for path in dropped if dropped[path] == backup)
+        names = ", ".join(paths[:4]) + (f" and {len(paths) - 4} more" if paths[4:] else "")
+        sentences.append(
+            f"No longer saved, since no container uses them: {names}. Backup {backup} has them, "
+            "and stays"
+        )
+    return sentences
 
 
 def list_job_mounts(job: JobDefinition) -> list[ResolvedMount]:

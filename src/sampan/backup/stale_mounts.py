@@ -1,0 +1,79 @@
+"""Find the mounts of running containers that no longer show what lies at their paths on the host.
+
+A mount stays with its folder when that is renamed, deleted or covered by a disk. The container
+then goes on using files that neither a backup nor a restore reaches by the path.
+"""
+
+import os
+import re
+import stat
+from collections.abc import Iterator
+from contextlib import ExitStack, suppress
+from pathlib import Path
+
+from msgspec import Struct
+
+from sampan.engine.backups.sources import DataUser, EngineData, find_folder, is_of_system, is_within
+from sampan.engine.definitions.model import ResolvedMount
+from sampan.linux.beneath import open_beneath
+from sampan.linux.mounts import list_mounts_below
+
+
+class StaleMount(Struct, frozen=True):
+    """A container that sees something else than the host has at `path`. It `holds_data` if it can
+    write to a folder there: a single file is usually a setting that an editor has replaced.
+    """
+
+    container: str
+    path: str
+    holds_data: bool
+
+    @property
+    def reason(self) -> str:
+        kind = "folder" if self.holds_data else "file or folder"
+        return f"{self.container} uses another {kind} than the one now at {self.path}"
+
+
+def list_stale_mounts(engine: EngineData, within: list[str]) -> list[StaleMount]:
+    """Return the stale mounts whose sources lie `within` these resolved paths."""
+    folders = {volume.Name: find_folder(volume.Options) for volume in engine.volumes}
+    stale: list[StaleMount] = []
+    for user in engine.users:
+        for mount in user.mounts if user.pid else ():
+            if mount.Type not in {"bind", "volume"} or folders.get(mount.Name, "") is None:
+                continue
+            source = folders.get(mount.Name) or mount.Source
+            path = os.path.realpath(f"{source}/{mount.Subpath}")
+            if source and is_within(path, within) and not is_of_system(path):
+                with suppress(OSError):  # it has ended, or its runtime hides its files
+                    stale += list(_compare(user, mount, path))
+    return stale
+
+
+def _compare(user: DataUser, mount: ResolvedMount, path: str) -> Iterator[StaleMount]:
+    with ExitStack() as stack:
+
+        def hold(descriptor: int) -> Path:
+            stack.callback(os.close, descriptor)
+            return Path(f"/proc/self/fd/{descriptor}")
+
+        root = hold(os.open(f"/proc/{user.pid}/root", os.O_PATH))
+        seen = hold(open_beneath(root, mount.Destination, os.O_PATH))
+        if _read_mount_id(seen) == _read_mount_id(root):  # the process has changed its root
+            return
+        if not seen.samefile(path):
+            yield StaleMount(user.name, path, mount.RW and stat.S_ISDIR(seen.stat().st_mode))
+            return
+        others = [other.Destination for other in user.mounts if other != mount]
+        inner = [other for other in others if is_within(other, [mount.Destination])]
+        for disk in set(list_mounts_below(Path(path))) - {path}:  # one may have come later
+            end = disk.removeprefix(path)
+            if not is_within(mount.Destination + end, inner):
+                with suppress(OSError):
+                    covered = hold(open_beneath(seen, end, os.O_PATH | os.O_DIRECTORY))
+                    if not covered.samefile(disk) and any(covered.iterdir()):
+                        yield StaleMount(user.name, disk, mount.RW)
+
+
+def _read_mount_id(held: Path) -> list[str]:
+    return re.findall(r"mnt_id:\s*(\d+)", Path("/proc/self/fdinfo", held.name).read_text())

@@ -1,0 +1,68 @@
+"""Folders that containers have lost or left, and names that mean two things."""
+
+import shutil
+
+import pytest
+
+from integration.backup.scenes import list_backups, mounted_disk, write_files
+from integration.engine.scenes import refuse, write_project
+from integration.harness import BUSYBOX
+
+pytestmark = pytest.mark.timeout(600)
+
+
+def test_a_container_that_has_another_folder_than_its_path_is_noticed(engine, tmp_path):
+    data = tmp_path / "data"
+    media = tmp_path / "media"
+    write_files(tmp_path, {"data/rows": "rows", "media/disk/early": "x", "ini": "old"})
+    engine.start_idle("pg", f"-v{data}:/d", f"-v{media}:/m", f"-v{tmp_path}/ini:/ini")
+    (tmp_path / "ini").unlink()  # as an editor saves it, which is no lack
+    (tmp_path / "ini").write_text("new")
+    shutil.copytree(data.rename(tmp_path / "data.bak"), data)
+    with mounted_disk(media / "disk"):
+        said = refuse(engine.sampan, "backup")
+    for path in (data, media / "disk"):
+        assert f"pg uses another folder than the one now at {path}:" in said
+    engine.docker("restart", "-t0", "pg")
+    engine.sampan("backup")
+    shutil.rmtree(data)
+    assert f"now at {data}: restart it" in refuse(engine.sampan, "restore", data)
+    assert (data / "rows").read_text() == "rows"
+
+
+def test_the_last_backup_of_a_project_that_is_down_stays(engine, tmp_path):
+    shop = tmp_path / "shop"
+    write_files(shop, {"data/rows": "rows"})
+    service = {"image": BUSYBOX, "command": "true", "volumes": ["./data:/d"]}
+    compose = write_project(shop, {"db": service})
+    engine.sampan(*compose, "up", "-d")
+    engine.sampan("backup", "--keep", "last=1")
+    [full] = list_backups(engine)
+    engine.sampan(*compose, "down")
+    note = f"{shop}/compose.yaml, {shop}/data. Backup {full['ID']} has them, and stays"
+    assert note in engine.sampan("backup").stderr
+    shutil.rmtree(shop)
+    engine.sampan("backup")
+    assert [backup["ID"] for backup in list_backups(engine)][1:] == [full["ID"]]
+    assert "No longer saved" in engine.sampan("status", check=False).stdout
+    engine.sampan("backup", "--exclude", shop)
+    assert len(list_backups(engine)) == 1
+
+
+def test_a_container_s_path_is_not_taken_for_one_in_its_namesake_volume(engine, tmp_path):
+    with mounted_disk(tmp_path / "disk") as disk:
+        write_files(disk, {"cfg/ini": "host's"})
+        engine.start_idle("kuma", "-vkuma:/data", f"-v{disk}/cfg:/config", "-vup:/data/up")
+        engine.docker(
+            "exec", "kuma", "sh", "-c", "mkdir /data/config; echo own >/data/config/other"
+        )
+        engine.sampan("backup")
+        engine.remove_containers()
+    said = refuse(engine.sampan, "restore", "--replace", "kuma:/config")
+    assert f"write kuma:config; for that in the container, {disk}/cfg" in said
+    done = engine.sampan("restore", "kuma:/config/ini")
+    assert (disk / "cfg/ini").read_text() == "host's"
+    assert f"lay on a disk at {disk}, which isn't mounted" in done.stderr
+    done = engine.sampan("restore", "kuma:/data", "--as", tmp_path / "copy")
+    assert "kuma:/data/up is a mount of its own, and is left out" in done.stderr
+    assert (tmp_path / "copy/config/other").exists()
