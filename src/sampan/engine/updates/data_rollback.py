@@ -11,6 +11,7 @@ from collections.abc import Collection, Mapping, Sequence
 from contextlib import AsyncExitStack, suppress
 from functools import partial
 
+from sampan.engine.auto_updates.project import ProjectReplicas
 from sampan.engine.containers.claims.users import is_touched
 from sampan.engine.containers.record import Container
 from sampan.engine.containers.run.dependencies import group_to_stop
@@ -182,7 +183,9 @@ class DataRollback(ContainerVerb, kw_only=True):
                 await self._restore_places(chosen)
             restarts.pop_all()
         staying = [user for user in reversed(users) if user.id not in asked.Replaced]
-        failures = await self._start_all(staying)
+        replicas = ProjectReplicas(project, self.registry.list())
+        lasting = [user for user in staying if not replicas.is_awaited(user)]  # no migration
+        failures = await self._start_all(lasting)
         own = [user for user in users if user.id in asked.Changes]
         await self.replacer.histories.note_data_returned(project, asked.Changes.values(), own)
         if failures:

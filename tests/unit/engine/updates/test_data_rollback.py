@@ -10,6 +10,7 @@ from sampan.engine.containers.record import MountPoint, RunState
 from sampan.engine.updates.data import UpdateData
 from sampan.engine.updates.data_rollback import DataRollback
 from sampan.errors import Conflict
+from sampan.lib.labels import COMPOSE
 from sampan.volumes.places import find_place
 from sampan.wire.replacement import DataRollbackRequest, ProjectChange
 from unit.engine.containers.samples import container
@@ -91,3 +92,16 @@ async def test_one_service_that_stays_unready_keeps_no_other_stopped(rollback, r
         await rollback.roll_back("site", asked)
     assert rollback.replacer.starter.start.await_count == 2
     rollback.replacer.histories.note_data_returned.assert_awaited_once()
+
+
+async def test_a_stopped_migration_does_not_run_on_the_restored_data(rollback, registry):
+    def make_stopped(service, needs=""):
+        labels = {"project": "site", "service": service, "depends_on": needs}
+        labels = {COMPOSE + key: value for key, value in labels.items()}
+        state = RunState(manually_stopped=True)
+        return container(service, state=state, mounts=MOUNTS, Labels=labels)
+
+    web = make_stopped("web", "migrate:service_completed_successfully:false")
+    await registry.add(web, make_stopped("migrate"))
+    await rollback.roll_back("site", DataRollbackRequest(Changes={web.id: 1}))
+    rollback.replacer.starter.start.assert_awaited_once_with(web.id)
