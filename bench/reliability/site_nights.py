@@ -161,6 +161,23 @@ def broken_path(night, name):
             night.docker("rm", "-f", name, part)
 
 
+def broken_replica(night, name):
+    """The other replica serves half of the visitors all the while."""
+    second = f"{name}-2"
+    night.serve(name)
+    night.serve(second, domain=f"{name}.test:80")
+    night.await_own_request(second)
+    with night.visiting(name, "/"):
+        night.set_mode(second, "broken")
+        yield f"site {name}.test", rf"at its replica {second}, GET / answers with status 500"
+        night.linger()
+        night.set_mode(second, "well")
+        try:
+            yield "answered again"
+        finally:
+            night.docker("rm", "-f", name, second)
+
+
 def only_visitors_tell(night, name):
     night.serve(name, "-l=org.sampan.domain.check=off")
     night.await_status(name, 200)
@@ -260,7 +277,7 @@ def silenced_site(night, name):
 SITE_FAULTS = [
     *(server_errors, hung_server, failing_check, broken_behind_a_good_check, only_visitors_tell),
     *(wrong_port, left_paused, ended_without_error, crashed_site),
-    *(broken_behind_a_login, broken_path),
+    *(broken_behind_a_login, broken_path, broken_replica),
 ]
 SITE_WORKS = [scanner, no_front_page, stopped_by_its_owner, short_outage, silenced_site]
 

@@ -268,7 +268,7 @@ def _tell_note(container: Container, event: EngineEvent) -> _Told | None:
         old = read_version(container)
         new = ImageVersion(given.get("image", old.name), given.get("image_id", ""))
         change = "" if new.name == old.name and not new.id else f" {name_change(old, new)}"
-        state = "the service is down" if given.get("down") else "the old version stays"
+        state = "the service was left down" if given.get("down") else "the old version stayed"
         data = f"; data: {clean(given['data'])}" if given.get("data") else ""
         detail = f": {clean(given['reason'])}; {state}{data}"
         return facts.UPDATE_FAILED, f"failed to update{change}", detail

@@ -170,3 +170,5 @@ def test_a_localhost_site_answers_only_this_machine(either):
         claim = {"X-Forwarded-For": "127.0.0.1"}
         assert either.fetch("app.localhost", path, headers=claim)[0] == 403
     assert either.fetch("app.internal", headers={"Host": "app.localhost"})[0] == 403
+    for unknown in ("app.internal.", "app.localhost.", "other.internal"):
+        assert either.fetch("app.internal", headers={"Host": unknown})[0] == 421

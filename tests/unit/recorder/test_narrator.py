@@ -104,3 +104,12 @@ def test_a_label_stays_text_in_a_command():
 )
 def test_versions_get_the_shortest_names_that_differ(old, new, words):
     assert name_change(ImageVersion(*old), ImageVersion(*new)) == words
+
+
+@pytest.mark.parametrize(
+    ("down", "words"), [("true", "the service was left down"), ("", "the old version stayed")]
+)
+def test_a_failed_update_is_told_in_words_that_stay_true_after_a_good_one(down, words):
+    event = EngineEvent("container", "update_failed", BOX.id, {"reason": "it ended", "down": down})
+    entry = Narrator(lambda *_: None).tell(EventNote(event, BOX))
+    assert entry.fact.Detail == f": it ended; {words}"

@@ -106,6 +106,12 @@ basicauth @sampan_outside {{
 }}"""
 _LOCAL_PAGE = f"""@sampan_stranger {_OUTSIDE}
 respond @sampan_stranger "This site answers only its own machine." 403"""
+# Without this, Caddy answers an unknown `Host` with an empty 200. If it had no `log`, Caddy
+# would also leave out a site's requests whose `Host` is spelt differently.
+_OTHER_NAMES = """https:// {
+log
+respond "No site has this name." 421
+}"""
 _UNAVAILABLE = '"This site is not available at the moment."'
 _ERROR_PAGE = f"""@sampan_failed vars {{http.error.status_code}} 502
 respond @sampan_failed {_UNAVAILABLE} 502"""
@@ -144,6 +150,9 @@ def render_caddyfile(sites: Sites, settings: DomainSettings, program: CaddyProgr
     lines += ["}", "}"]
     for name, site in sites.items():
         lines += [f"{name} {{", *_render_site(name, site, settings, program), "}"]
+    snippets = [site.files.snippet if site.files else "" for site in sites.values()]
+    if not all(_has_directive(snippet, "bind") for snippet in snippets):
+        lines.append(_OTHER_NAMES)  # only where a site listens on all addresses anyway
     return "\n".join(lines) + "\n"
 
 

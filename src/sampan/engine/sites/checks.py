@@ -66,6 +66,11 @@ class SiteAnswer(Struct, frozen=True):
         return f"GET {path} {self.failure}"
 
     @property
+    def is_well(self) -> bool:
+        """Tell whether this is a good answer from a front page."""
+        return 0 < self.status < 500
+
+    @property
     def passes_check(self) -> bool:
         """Tell whether this is a good answer from a path that the owner has named."""
         return 200 <= self.status < 400

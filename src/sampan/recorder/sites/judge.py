@@ -18,8 +18,9 @@ from sampan.lib.concurrency.workers import Workers
 from sampan.lib.structs import Collaborator
 from sampan.recorder.settings import RecorderSettings
 from sampan.recorder.sites import verdicts
+from sampan.recorder.sites.replicas import find_failing_replica, list_compared
 from sampan.recorder.sites.requests import RequestTally
-from sampan.recorder.sites.verdicts import UNKNOWN, WELL, SiteVerdict, fail
+from sampan.recorder.sites.verdicts import UNKNOWN, WELL, RecentVisits, SiteVerdict, fail
 
 _GUARDED = (401, 403)  # a login in Caddy may have answered, and not the container
 _CONNECT_S = 2.0
@@ -38,7 +39,9 @@ class SiteJudge(Collaborator, kw_only=True):
     proxy: SiteAnswer = field(default_factory=SiteAnswer)
     connected_s: float = -math.inf  # when Caddy last took our connection
     _asked_s: float = -math.inf
+    _compared_s: float = -math.inf
     _has_tried_front_page: bool = False
+    _recent: RecentVisits = field(default_factory=RecentVisits)
 
     async def look(
         self,
@@ -49,11 +52,45 @@ class SiteJudge(Collaborator, kw_only=True):
         is_suspect: bool,
     ) -> SiteVerdict | None:
         """Return the verdict; None if the last one stands."""
+        self._recent.add(visits, time.monotonic(), self.settings.calm_s)
         if verdict := verdicts.judge_members(members):
             self._asked_s = -math.inf
             return verdict
-        age_s = time.monotonic() - self._asked_s
         serving = verdicts.list_serving(members)
+        verdict = await self._judge_whole(route, serving, visits, is_suspect=is_suspect)
+        failure = await self._compare(route, serving, is_suspect=is_suspect or visits.errors > 0)
+        return fail(failure) if failure else verdict
+
+    async def _compare(
+        self, route: CheckedRoute, serving: Sequence[Container], *, is_suspect: bool
+    ) -> str:
+        """Return a sentence if a replica fails while another answers."""
+        is_due = is_suspect or time.monotonic() - self._compared_s >= self._pause_s
+        if len(serving) < 2 or not is_due:
+            return ""
+        replicas = list_compared(route.site, serving)
+        if len(replicas) < 2:
+            return ""
+        self._compared_s = time.monotonic()
+        paths = [route.check] if route.check else []
+        if is_suspect or not paths:
+            paths.append(route.front_page)
+        for path in paths:
+            if failure := await find_failing_replica(
+                replicas, path, self._limit_s, self.workers, is_check=path == route.check
+            ):
+                return failure
+        return ""
+
+    async def _judge_whole(
+        self,
+        route: CheckedRoute,
+        serving: Sequence[Container],
+        visits: RequestTally,
+        *,
+        is_suspect: bool,
+    ) -> SiteVerdict | None:
+        age_s = time.monotonic() - self._asked_s
         # Also a busy site is asked now and then: for its certificate, and for `was_well`.
         is_overdue = age_s > self.settings.calm_s or not self.proxy.is_connected
         if not route.is_asked:
@@ -64,11 +101,15 @@ class SiteJudge(Collaborator, kw_only=True):
             return fail(refusal) if refusal else self._judge_visits(visits)
         if verdicts.is_mostly_served(visits) and not is_overdue:
             return WELL
-        if not (is_suspect or visits.errors) and age_s < 1.5 * self.settings.look_s:
+        if not (is_suspect or visits.errors) and age_s < self._pause_s:
             return None
         self._asked_s = time.monotonic()
         verdict = await self._judge_answers(route, serving, visits)
         return WELL if verdicts.is_mostly_served(visits) else verdict
+
+    @property
+    def _pause_s(self) -> float:
+        return 1.5 * self.settings.look_s
 
     @property
     def _limit_s(self) -> float:
@@ -84,11 +125,12 @@ class SiteJudge(Collaborator, kw_only=True):
                     await self._find_refusal(route, serving) or answer.describe(route.check)
                 )
             is_known = self.was_well or self._has_tried_front_page
-            if is_known and not verdicts.is_mostly_failing(visits):
+            has_errors = any(map(verdicts.is_mostly_failing, (visits, self._recent.sum_up())))
+            if is_known and not has_errors:
                 return WELL
         self._has_tried_front_page = True
         answer = await self._ask(route, serving, route.front_page)
-        if 0 < answer.status < 500:
+        if answer.is_well:
             self.was_well = True
             return WELL
         if refusal := await self._find_refusal(route, serving):
@@ -98,7 +140,7 @@ class SiteJudge(Collaborator, kw_only=True):
         return self._judge_visits(visits)  # some programs have no front page
 
     def _judge_visits(self, visits: RequestTally) -> SiteVerdict:
-        verdict = verdicts.judge_visits(visits)
+        verdict = verdicts.judge_visits(visits, self._recent.sum_up())
         if verdict is UNKNOWN:
             return UNKNOWN if self.fails_visitors else WELL
         self.fails_visitors = verdict is not WELL

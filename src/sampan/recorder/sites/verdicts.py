@@ -10,7 +10,7 @@ from sampan.engine.containers.kinds import HALF
 from sampan.engine.containers.record import HEALTH_STARTING, Container
 from sampan.recorder.sites.requests import RequestTally
 
-_FEWEST_ERRORS = 3  # between two looks, where visitors' errors are all that is known
+_FEWEST_ERRORS = 3  # where visitors' errors are all that is known
 _LAST_DAYS = timedelta(days=7)
 
 
@@ -70,15 +70,39 @@ def is_mostly_failing(visits: RequestTally) -> bool:
     return visits.errors * 2 > visits.count
 
 
-def judge_visits(visits: RequestTally) -> SiteVerdict:
+class RecentVisits:
+    """A site's requests at its last looks."""
+
+    def __init__(self) -> None:
+        self._looks: list[tuple[float, RequestTally]] = []
+
+    def add(self, visits: RequestTally, now_s: float, span_s: float) -> None:
+        """Add a look's requests, and forget those that are older than the span."""
+        self._looks = [look for look in self._looks if now_s - look[0] < span_s]
+        if visits.count:
+            self._looks.append((now_s, visits))
+
+    def sum_up(self) -> RequestTally:
+        total = RequestTally()
+        for _, visits in self._looks:
+            total.add(visits)
+        return total
+
+
+def judge_visits(visits: RequestTally, recent: RequestTally) -> SiteVerdict:
     """Judge a site that no request of ours can judge. A scanner's errors look the same as those of
-    a broken site, so they count only while nobody at all is served.
+    a broken site, so they count only while nobody at all is served. Too few errors since the last
+    look count together with the `recent` requests, which include them.
     """
     if visits.served:
         return WELL
-    if visits.errors >= _FEWEST_ERRORS and is_mostly_failing(visits):
+    if _has_only_errors(visits) or (visits.errors and _has_only_errors(recent)):
         return fail("its visitors get only errors (5xx)")
     return UNKNOWN
+
+
+def _has_only_errors(visits: RequestTally) -> bool:
+    return not visits.served and visits.errors >= _FEWEST_ERRORS and is_mostly_failing(visits)
 
 
 def is_running_out(begins: datetime, ends: datetime, now: datetime) -> bool:

@@ -1,0 +1,41 @@
+"""Find a replica that fails while another answers. Through Caddy, chance would pick one."""
+
+import asyncio
+from collections.abc import Sequence
+
+from sampan.engine.containers.record import HEALTH_HEALTHY, Container
+from sampan.engine.sites.checks import CheckedRoute, ask_container, list_checked_routes
+from sampan.lib.concurrency.workers import Workers
+
+
+def list_compared(site: str, serving: Sequence[Container]) -> list[tuple[Container, CheckedRoute]]:
+    """Return the replicas with their own routes, but none that an update or a health check keeps
+    from visitors.
+    """
+    compared = []
+    for container in sorted(serving, key=lambda member: member.name):
+        health = container.state.health
+        if container.succession or (health and health.status != HEALTH_HEALTHY):
+            continue
+        routes = list_checked_routes(container)
+        compared += [(container, route) for route in routes if route.site == site]
+    return [(container, route) for container, route in compared if route.is_asked]
+
+
+async def find_failing_replica(
+    replicas: Sequence[tuple[Container, CheckedRoute]],
+    path: str,
+    limit_s: float,
+    workers: Workers,
+    *,
+    is_check: bool,
+) -> str:
+    """Ask each replica for the path. Return a sentence if some fail, but not all."""
+    answers = await asyncio.gather(
+        *(ask_container(container, route, path, limit_s, workers) for container, route in replicas)
+    )
+    failures = []
+    for (container, _), answer in zip(replicas, answers, strict=True):
+        if not (answer.passes_check if is_check else answer.is_well):
+            failures.append(f"at its replica {container.name}, {answer.describe(path)}")
+    return "; ".join(failures) if len(failures) < len(replicas) else ""

@@ -1,0 +1,81 @@
+"""Judging a site over many looks: one broken replica, and errors that come seldom."""
+
+import itertools
+from types import SimpleNamespace
+
+import pytest
+
+from sampan.engine.sites.checks import CheckedRoute, SiteAnswer
+from sampan.recorder.settings import parse_recording
+from sampan.recorder.sites import judge, replicas
+from sampan.recorder.sites.requests import RequestTally
+from sampan.recorder.sites.verdicts import WELL, Outage, SiteState, fail
+
+SETTINGS = parse_recording({})
+NOBODY = RequestTally()
+ERROR = RequestTally(count=1, errors=1)
+SERVED = RequestTally(count=1, served=1)
+
+
+class Site:
+    """Containers that answer with their `statuses`, behind a proxy that takes them in turn."""
+
+    def __init__(self, monkeypatch, statuses, check=""):
+        self.statuses = statuses
+        self.now_s = 0.0
+        self.route = CheckedRoute("a.test", 80, check=check)
+        state = SimpleNamespace(pid=1, paused=False, health=None)
+        self.members = [
+            SimpleNamespace(name=name, state=state, kind=None, succession=None) for name in statuses
+        ]
+        self.turns = itertools.cycle(statuses)
+        self.judge = judge.SiteJudge(
+            settings=SETTINGS, workers=None, was_well=False, fails_visitors=False
+        )
+        monkeypatch.setattr(judge, "time", SimpleNamespace(monotonic=lambda: self.now_s))
+        monkeypatch.setattr(judge, "ask_proxy", self.ask_proxy)
+        monkeypatch.setattr(judge, "ask_container", self.ask_container)
+        monkeypatch.setattr(replicas, "ask_container", self.ask_container)
+        monkeypatch.setattr(replicas, "list_checked_routes", lambda _: [self.route])
+
+    async def ask_proxy(self, *_):
+        return SiteAnswer(self.statuses[next(self.turns)])
+
+    async def ask_container(self, container, *_):
+        return SiteAnswer(self.statuses[container.name])
+
+    async def look(self, visits):
+        self.now_s += SETTINGS.look_s
+        return await self.judge.look(self.route, self.members, visits, is_suspect=True)
+
+
+@pytest.mark.parametrize("check", ["", "/healthz"])
+async def test_a_broken_replica_is_named_at_each_look_until_it_answers(monkeypatch, check):
+    site = Site(monkeypatch, {"web-1": 200, "web-2": 500}, check)
+    named = fail(f"at its replica web-2, GET {check or '/'} answers with status 500")
+    for visits in (NOBODY, SERVED, NOBODY, ERROR, RequestTally(9, 4, 5), NOBODY):
+        assert await site.look(visits) == named
+    site.statuses["web-2"] = 200
+    assert await site.look(NOBODY) is WELL
+
+
+@pytest.mark.parametrize(
+    ("visits", "is_down"),
+    [
+        ([ERROR, NOBODY] * 8, True),
+        ([SERVED, *[ERROR] * 7] * 6, False),  # a scanner among few visitors
+        ([ERROR] * 3 + [NOBODY] * 30, False),
+    ],
+)
+async def test_seldom_errors_count_if_they_last_and_nobody_is_served(monkeypatch, visits, is_down):
+    site = Site(monkeypatch, {"web-1": 500, "web-2": 500})
+    outage = None
+    has_lasted = False
+    for tally in visits:
+        verdict = await site.look(tally)
+        if outage is None and verdict.state is SiteState.FAILING:
+            outage = Outage(site.now_s, verdict.reason)
+        if outage:
+            outage.take(verdict, site.now_s)
+            has_lasted |= outage.has_lasted(SETTINGS.lasting_s, site.now_s)
+    assert has_lasted == is_down
