@@ -9,4 +9,4 @@ def test_images_are_counted_as_images_all_lists_them():
         identifiers=lambda: {"app", "step", "app-arm64"},
         tops=SimpleNamespace(companions=lambda: {"app-arm64"}),
     )
-    assert count_objects(SimpleNamespace(list=list), images).images == 2
+    assert count_objects(SimpleNamespace(list_all=list), images).images == 2

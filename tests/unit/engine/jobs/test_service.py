@@ -56,6 +56,7 @@ class World:
             stopper=self,
             remover=self,
             live=self.live,
+            claims=None,
             background=self.background,
             paths=None,
             events=EventLog(),
