@@ -71,6 +71,7 @@ async def make_builds(
         find_process=make_finder(core.containers),
         runtimes=parts.runtimes,
         facts=parts.facts,
+        layout=parts.layout,
         programs=parts.programs,
         workers=workers,
         root=core.instance.exec_root / "build",

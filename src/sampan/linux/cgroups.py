@@ -10,6 +10,8 @@ a version 1 hierarchy of its own, as Debian's cgroupfs-mount does; such a mount 
 machine like the others and stays.
 """
 
+import signal
+import time
 import math
 import os
 import posixpath
@@ -32,6 +34,7 @@ _V1_DEVICE_FILES = {
     "weight": "blkio.weight_device",
 }
 _SWAP = {"memory.memsw.limit_in_bytes", "memory.swap.max"}
+_CLEARING_S = 5
 _CPU_PERIOD_US = 100_000  # the kernel's default
 
 
@@ -171,6 +174,16 @@ class CgroupLayout(Struct, frozen=True):
         for folder in self.folders(group):
             for below, _, _ in os.walk(folder, topdown=False):
                 Path(below).rmdir()
+
+    def clear(self, group: str) -> None:
+        """Kill the group's processes and remove it. Blocks; raises OSError if it stays busy."""
+        deadline = time.monotonic() + _CLEARING_S
+        while (pids := self.processes(group)) and time.monotonic() < deadline:
+            for pid in filter(None, pids):  # 0 is a process of another pid namespace
+                with suppress(ProcessLookupError):
+                    os.kill(pid, signal.SIGKILL)
+            time.sleep(0.01)
+        self.remove(group)
 
     def update(self, group: str, limits: CgroupLimits) -> None:
         """Change limits of a living group."""

@@ -7,7 +7,7 @@ import socket
 import pytest
 
 from integration.build.remains import check_gone, left, wait_for_processes
-from integration.harness import eventually
+from integration.harness import eventually, running_engine
 from integration.killing import check_whole, wait_until
 from integration.small_disk import FULL, MIB, engine_on_small_disk
 from sampan.store.disk import measure_files
@@ -98,6 +98,19 @@ def test_client_that_leaves_ends_all_stages(file_engine, begin):
         client.kill()
     check_gone(file_engine, SLEEP)
     check_whole(file_engine)
+
+
+def test_a_cancelled_step_ends_although_its_runtime_does_not_know_it(put, tmp_path):
+    """crun registers a container late, and until then its `delete` finds nothing."""
+    runtime = tmp_path / "forgetful"
+    runtime.write_text('#!/bin/sh\ncase " $* " in *" delete "*) exit;; esac\nexec crun "$@"\n')
+    runtime.chmod(0o755)
+    options = ("--add-runtime", f"forgetful={runtime}", "--default-runtime", "forgetful")
+    with running_engine(*options) as engine:
+        with engine.client("build", put("FROM busybox\nRUN sleep 6432\n")) as client:
+            wait_for_processes("^sleep 6432")
+            client.kill()
+        check_gone(engine, "sleep 6432")
 
 
 def test_nothing_stays_mounted(built, engine):

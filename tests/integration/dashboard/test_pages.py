@@ -241,9 +241,15 @@ def test_chromium_shows_each_page_on_a_phone_without_scripts(night, browser):
     assert browser.evaluate("document.querySelector('mark').innerText") == "column"
 
 
-def test_a_small_chart_shows_its_value_under_the_pointer(night, browser):
+def test_a_small_chart_shows_its_value_under_the_pointer(night, browser, tmp_path):
+    def is_measured():
+        return night.engine.call("GET", "/sampan/load?since=1h&points=48")["Series"]
+
+    eventually(is_measured)
     browser.send("Emulation.setScriptExecutionDisabled", value=False)
-    browser.open(night.served.home)
+    # The night's dashboard keeps the history that it has read of the empty engine for a minute.
+    with Served(night.engine.host, tmp_path) as served:
+        browser.open(served.address)
     chart = "document.querySelector('.load .Memory[data-values]')"
     browser.evaluate(f"{chart}.scrollIntoView({{block: 'center', behavior: 'instant'}})")
     box = browser.evaluate(f"{chart}.getBoundingClientRect().toJSON()")

@@ -8,6 +8,7 @@ to say goes to runtime.log, so that it never mixes with the program's output; a 
 exit code means that the program was not started. `clean` ends what a dead daemon left running.
 """
 
+from sampan.linux.cgroups import CgroupLayout
 import asyncio
 import os
 import shutil
@@ -77,6 +78,7 @@ class BuildExecutor:
         find_process: FindProcess,
         runtimes: Runtimes,
         facts: HostLimits,
+        layout: CgroupLayout,
         programs: seccomp.SeccompPrograms,
         workers: Workers,
         root: Path,
@@ -90,6 +92,7 @@ class BuildExecutor:
         self._networks = networks
         self._find_process = find_process
         self._facts = facts
+        self._layout = layout
         self._seccomp = SeccompChoice(facts=facts, programs=programs)
         self._workers = workers
         self._steps = root / "steps"
@@ -137,8 +140,12 @@ class BuildExecutor:
         joined = await network.join(step.network)
         async with self._reserve_bundle(step) as (bundle, shown):
             await self._workers.run(self._write_bundle, bundle, shown, host, network, joined)
-            program = self._program(group=self._place(step.id, host.CgroupParent))
-            return await self._run(program, bundle, shown, output)
+            group = self._place(step.id, host.CgroupParent)
+            try:
+                return await self._run(self._program(group=group), bundle, shown, output)
+            except BaseException:
+                await run_shielded(lambda: self._end_rest(step.id, group), what="build step")
+                raise
 
     @asynccontextmanager
     async def hold(
@@ -290,9 +297,11 @@ class BuildExecutor:
         await self._runtime.delete(identifier)
         with suppress(ProcessLookupError):
             process.kill()
-        await process.wait()
-        # It may have been between its start and its registration when it was deleted.
+
+    async def _end_rest(self, identifier: str, group: str) -> None:
+        """End a container that its runtime had begun, but not yet registered, when it was killed."""
         await self._runtime.delete(identifier)
+        await self._workers.run(self._layout.clear, group)
 
 
 def _add_own(host: HostSettings, own: OwnSettings | None) -> HostSettings:
