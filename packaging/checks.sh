@@ -1,5 +1,5 @@
 #!/bin/bash
-# The checks that scripts/try-packages runs inside its machines: checks.sh FUNCTION
+# The checks that scripts/check-release packages runs inside its machines: checks.sh FUNCTION
 set -Eeuo pipefail
 trap 'echo "failed in lines $LINENO ${BASH_LINENO[*]}: $BASH_COMMAND" >&2' ERR
 export DEBIAN_FRONTEND=noninteractive
@@ -175,7 +175,7 @@ check_deb() {
     systemctl stop sampan.socket sampan.service
 }
 
-boot_arm() { # the main job with the .deb and then with the file, on a machine of scripts/stock-arm
+boot_arm() { # the main job with the .deb and then with the file, on a machine of release-checks/stock-arm
     export PATH=/usr/local/bin:/usr/sbin:/usr/bin HOME=/root
     mount -t proc proc /proc && mount -t sysfs sys /sys && mount -t cgroup2 cgroup /sys/fs/cgroup
     mount -t devtmpfs dev /dev && mount -t tmpfs run /run && mkdir /dev/{pts,shm} && mount -t devpts pts /dev/pts

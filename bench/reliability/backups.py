@@ -1,8 +1,8 @@
 """Long checks of backups, too slow for the suite. As root, with PYTHONPATH=tests:
 
-python -m bench.reliability.backups databases ROUNDS    real servers under writes
-python -m bench.reliability.backups kills ROUNDS        kill -9 during backups and restores
-python -m bench.reliability.backups growth MEGABYTES    a second backup after 1 % has changed
+scripts/reliability backups databases ROUNDS    real servers under writes
+scripts/reliability backups kills ROUNDS        kill -9 during backups and restores
+scripts/reliability backups growth MEGABYTES    a second backup after 1 % has changed
 """
 
 import os

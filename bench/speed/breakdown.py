@@ -133,7 +133,7 @@ def measure(engine: Engine, rounds: int) -> Iterator[str]:
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(prog="scripts/run-breakdown", description=__doc__)
+    parser = argparse.ArgumentParser(prog="scripts/bench breakdown", description=__doc__)
     parser.add_argument("--rounds", type=int, default=15)
     options = parser.parse_args()
     own_place()

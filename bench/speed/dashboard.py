@@ -135,7 +135,7 @@ def run_night(given):
 
 
 if __name__ == "__main__":
-    parser = argparse.ArgumentParser(prog="scripts/dashboard-bench", description=__doc__)
+    parser = argparse.ArgumentParser(prog="scripts/bench dashboard", description=__doc__)
     parser.add_argument("scene", nargs="?", choices=("crowd", "night"), default="crowd")
     parser.add_argument("--containers", type=int, default=500)
     parser.add_argument("--seconds", type=int, default=300, help="idle, and with an open overview")

@@ -243,7 +243,7 @@ def check_changes(site):
 
 
 def main():
-    parser = argparse.ArgumentParser(prog="scripts/deploy-bench", description=__doc__)
+    parser = argparse.ArgumentParser(prog="scripts/bench deploy", description=__doc__)
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--image", type=Path, help=f"an archive with {microblog.IMAGE}")
     options = parser.parse_args()

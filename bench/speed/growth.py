@@ -193,7 +193,7 @@ def grow(full: Engine, empty: Engine, steps: Sequence[Load], rounds: int) -> Tab
 
 
 def main() -> int:
-    parser = argparse.ArgumentParser(prog="scripts/growth", description=__doc__)
+    parser = argparse.ArgumentParser(prog="scripts/bench growth", description=__doc__)
     parser.add_argument("--rounds", type=int, default=7)
     parser.add_argument("running", type=int, nargs="*", default=[100, 500])
     options = parser.parse_args()

@@ -136,7 +136,7 @@ class Bench:
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(prog="scripts/hub-bench")
+    parser = argparse.ArgumentParser(prog="scripts/bench hub")
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--megabytes", type=int, default=200)
     parser.add_argument("--clients", nargs="+", default=["skopeo", "sampan"])

@@ -117,7 +117,7 @@ def run(home, given):
 
 
 if __name__ == "__main__":
-    parser = argparse.ArgumentParser(prog="scripts/hub-bench pages", description=__doc__)
+    parser = argparse.ArgumentParser(prog="scripts/bench hub-pages", description=__doc__)
     parser.add_argument("--axe", type=Path, help="axe.min.js of the npm package axe-core")
     parser.add_argument("--pictures", type=Path, help="a folder for screenshots")
     parser.add_argument("--home", type=Path, help="a folder that keeps the hub for the next run")

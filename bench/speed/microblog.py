@@ -143,7 +143,7 @@ class Bench:
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(prog="scripts/microblog-bench", description=__doc__)
+    parser = argparse.ArgumentParser(prog="scripts/bench microblog", description=__doc__)
     parser.add_argument("--rounds", type=int, default=7)
     options = parser.parse_args()
     with ExitStack() as stack:
@@ -161,7 +161,7 @@ def main() -> None:
         for number in range(options.rounds):
             bench.round(number)
         for line in bench.report():
-            print(line)  # noqa: T201 - what it is for
+            print(line)
 
 
 if __name__ == "__main__":

@@ -1,6 +1,6 @@
 """Processor time of requests through a published port, by mode. As root, with PYTHONPATH=tests:
 
-python -m bench.speed.publish_modes [SRC]     SRC: the folder src of another version, to compare
+scripts/bench publish-modes [SRC]     SRC: the folder src of another version, to compare
 
 One thread is both the client on a second machine and the container's server, so its time includes
 all that the kernel does for the packets. The engines take turns.

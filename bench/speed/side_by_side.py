@@ -143,7 +143,7 @@ def main() -> int:
             ask(process, "start", label, group, options.against and options.against.resolve())
             processes[label] = process
         head = "workload | processor (client, daemon) | to the fastest | clock | goal | `sampan`"
-        print(f"| {head} |\n|{'---|' * 6}", flush=True)  # noqa: T201 - what it is for
+        print(f"| {head} |\n|{'---|' * 6}", flush=True)
         for name, work in chosen.items():
             taking_part = {
                 k: p for k, p in processes.items() if k in {"Sampan", "other", *work.beside}
@@ -153,7 +153,7 @@ def main() -> int:
                 row, reached = describe(name, work, figures)
             except (AssertionError, OSError) as error:
                 row, reached = f"| `{name}` | failed: {error} |", False
-            print(row, flush=True)  # noqa: T201
+            print(row, flush=True)
             hold &= reached
     return 0 if hold else 1
 

@@ -1,4 +1,4 @@
-"""Timings of an operation's steps, as debug lines that scripts/run-breakdown reads.
+"""Timings of an operation's steps, as debug lines that scripts/bench breakdown reads.
 
     span what=start.network begin_s=5123.004871 took_ms=3.214
 

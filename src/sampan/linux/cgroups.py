@@ -10,11 +10,11 @@ a version 1 hierarchy of its own, as Debian's cgroupfs-mount does; such a mount 
 machine like the others and stays.
 """
 
-import signal
-import time
 import math
 import os
 import posixpath
+import signal
+import time
 from contextlib import suppress
 from enum import StrEnum
 from pathlib import Path

@@ -3,7 +3,7 @@
 Each has mounts and a network of its own, with the address `ADDRESS` and no way to other machines.
 Nothing of the real machine changes, but for a control group that is removed at the end.
 
-    python -m integration.unprivileged.machines KIND COMMAND...     see scripts/unprivileged-lab
+    python -m integration.unprivileged.machines KIND COMMAND...     see scripts/lab
 """
 
 import os

@@ -8,7 +8,6 @@ to say goes to runtime.log, so that it never mixes with the program's output; a 
 exit code means that the program was not started. `clean` ends what a dead daemon left running.
 """
 
-from sampan.linux.cgroups import CgroupLayout
 import asyncio
 import os
 import shutil
@@ -43,6 +42,7 @@ from sampan.lib.concurrency.cleanup import run_shielded
 from sampan.lib.concurrency.workers import Workers
 from sampan.lib.ids import short
 from sampan.linux.cgroup_mounts import HierarchyMounts
+from sampan.linux.cgroups import CgroupLayout
 from sampan.linux.nulldevice import open_null
 from sampan.linux.userns import UserNamespace
 from sampan.network.service import NodeNetworking
@@ -299,7 +299,7 @@ class BuildExecutor:
             process.kill()
 
     async def _end_rest(self, identifier: str, group: str) -> None:
-        """End a container that its runtime had begun, but not yet registered, when it was killed."""
+        """End a container that a killed runtime had begun, but not yet registered."""
         await self._runtime.delete(identifier)
         await self._workers.run(self._layout.clear, group)
 

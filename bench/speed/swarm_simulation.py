@@ -1,18 +1,13 @@
-#!/usr/bin/env python3
 """Run a large swarm in virtual time: the real allocator, scheduler and orchestrators against the
 store in memory, with agents that only pretend.
 
-    scripts/swarm-simulation [NODES [TASKS [SERVICES]]]      1000 10000 1 unless given
+    scripts/bench swarm-simulation [NODES [TASKS [SERVICES]]]      1000 10000 1 unless given
 """
 
 import sys
-from pathlib import Path
 
-ROOT = Path(__file__).parents[1]
-sys.path[:0] = [str(ROOT / "src"), str(ROOT / "tests")]
-
-from simulation.large import large  # noqa: E402
-from simulation.virtual import run  # noqa: E402
+from simulation.large import large
+from simulation.virtual import run
 
 
 def main() -> None:
@@ -27,4 +22,5 @@ def main() -> None:
         )
 
 
-main()
+if __name__ == "__main__":
+    main()

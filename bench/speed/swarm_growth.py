@@ -1,8 +1,7 @@
-#!/usr/bin/env python3
-"""What a task costs as a network grows: `scripts/swarm-growth 10 30 100` (services of 3 tasks).
+"""What a task costs as a network grows: `scripts/bench swarm-growth 10 30 100`.
 
-For each number a swarm of three nodes on this machine gets that many services in one overlay
-network. Printed: the time until all run, the daemons' processor seconds for each task, and the
+For each number a swarm of three nodes on this machine gets that many services of three tasks in one
+overlay network. Printed: the time until all run, the daemons' processor seconds for each task, and the
 manager's memory (its share, PSS). Needs root and the docker CLI; everything is removed again.
 """
 
@@ -13,15 +12,8 @@ import sys
 import time
 from pathlib import Path
 
-ROOT = Path(__file__).resolve().parents[1]
-PYTHON = ROOT / ".venv/bin/python"
-
-if Path(sys.prefix) != ROOT / ".venv" and PYTHON.exists():
-    os.execv(PYTHON, [str(PYTHON), *sys.argv])
-sys.path.insert(0, str(ROOT / "tests"))
-
-from integration.harness import BUSYBOX, busybox_rootfs  # noqa: E402
-from integration.swarm.lab import Lab, LabNode  # noqa: E402
+from integration.harness import BUSYBOX, busybox_rootfs
+from integration.swarm.lab import Lab, LabNode
 
 REPLICAS = 3
 PATIENCE_S = 600

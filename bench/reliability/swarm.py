@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """What a swarm of three lab nodes does while it is broken, in figures (one JSON line a round).
 
     --kills N        kill the leader's daemon, and with it its store, N times
@@ -23,18 +22,10 @@ import signal
 import sys
 import time
 from collections.abc import Callable
-from pathlib import Path
 
-ROOT = Path(__file__).resolve().parents[1]
-PYTHON = ROOT / ".venv/bin/python"
-
-if Path(sys.prefix) != ROOT / ".venv" and PYTHON.exists():
-    os.execv(PYTHON, [str(PYTHON), *sys.argv])
-sys.path.insert(0, str(ROOT / "tests"))
-
-from integration.swarm.faults import PORT, Requests, Swarm, until, write  # noqa: E402
-from integration.swarm.lab import Lab, LabNode  # noqa: E402
-from integration.swarm.wishes import Wishes  # noqa: E402
+from integration.swarm.faults import PORT, Requests, Swarm, until, write
+from integration.swarm.lab import Lab, LabNode
+from integration.swarm.wishes import Wishes
 
 REPLICAS = 3
 MANY = 50
@@ -43,7 +34,7 @@ SOON_S = 10
 
 
 def main() -> int:
-    parser = argparse.ArgumentParser(prog="swarm-faults")
+    parser = argparse.ArgumentParser(prog="scripts/reliability swarm")
     parser.add_argument("--kills", type=int, default=0, metavar="N")
     parser.add_argument("--flickers", type=int, default=0, metavar="N")
     parser.add_argument("--partitions", type=int, default=0, metavar="N")

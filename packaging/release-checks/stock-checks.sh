@@ -1,7 +1,7 @@
 # shellcheck shell=bash
-# The checks of scripts/stock-release. They run inside its virtual machine: bash stock-checks.sh FUNCTION
+# The checks of scripts/check-release stock. They run inside its virtual machine: bash stock-checks.sh FUNCTION
 set -Eeuo pipefail
-[ "$(hostname)" = stock ] || { echo "these checks replace services and firewalls: run scripts/stock-release" >&2; exit 2; }
+[ "$(hostname)" = stock ] || { echo "these checks replace services and firewalls: run scripts/check-release stock" >&2; exit 2; }
 trap 'echo "failed: line $LINENO: $BASH_COMMAND" >&2' ERR
 PATH=${PATH#/opt/sampan/.venv/bin:} # the package's program, not the checkout's
 grace_s=10 # the longest grace period of any container here
