@@ -1,4 +1,4 @@
-"""Long checks of backups, too slow for the suite. As root, with PYTHONPATH=tests:
+"""Long checks of backups, too slow for the suite. As root:
 
 scripts/reliability backups databases ROUNDS    real servers under writes
 scripts/reliability backups kills ROUNDS        kill -9 during backups and restores

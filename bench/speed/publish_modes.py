@@ -1,4 +1,4 @@
-"""Processor time of requests through a published port, by mode. As root, with PYTHONPATH=tests:
+"""Processor time of requests through a published port, by mode. As root:
 
 scripts/bench publish-modes [SRC]     SRC: the folder src of another version, to compare
 

@@ -1,8 +1,8 @@
 """What a task costs as a network grows: `scripts/bench swarm-growth 10 30 100`.
 
 For each number a swarm of three nodes on this machine gets that many services of three tasks in one
-overlay network. Printed: the time until all run, the daemons' processor seconds for each task, and the
-manager's memory (its share, PSS). Needs root and the docker CLI; everything is removed again.
+overlay network. Printed: the time until all run, the daemons' processor seconds for each task, and
+the manager's memory (its share, PSS). Needs root and the docker CLI; everything is removed again.
 """
 
 import os

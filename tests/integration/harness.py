@@ -6,6 +6,7 @@ several test sessions never meet.
 """
 
 import http.client
+import inspect
 import json
 import os
 import shutil
@@ -22,6 +23,7 @@ from functools import cache
 from pathlib import Path
 from typing import Any
 from urllib.parse import urlencode
+from weakref import WeakSet
 
 from integration.forks import SAMPAN, Fork, launch
 from integration.leftovers import bridges_of, identify, remains, tag_of
@@ -33,6 +35,8 @@ BUSYBOX = "busybox:latest"
 # All limits are for a real processor. An emulated one gets more: scripts/stock-debian sets this.
 PATIENCE = int(os.environ.get("SAMPAN_TEST_PATIENCE", "1"))
 _DAEMON_S = 60 * PATIENCE
+_SHOWN_LINES = 15
+_STARTED: "WeakSet[Engine]" = WeakSet()
 
 
 def docker_cli() -> str:
@@ -44,9 +48,23 @@ def eventually(find: Callable[[], Any], limit_s: float = 60) -> Any:
     """Return the first true result of `find`."""
     deadline = time.monotonic() + limit_s * PATIENCE
     while not (found := find()):
-        assert time.monotonic() < deadline, f"still {found!r}"
+        assert time.monotonic() < deadline, describe_wait(find, f"still {found!r}")
         time.sleep(0.02)
     return found
+
+
+def describe_wait(condition: Callable[[], Any], said: str) -> str:
+    """Return the message of a failed wait: its condition, and each running daemon's last lines."""
+    try:
+        source = inspect.getsource(condition).strip()
+    except (OSError, TypeError):  # a partial, or a built-in method
+        source = repr(condition)
+    lines = [f"{said}, after waiting for:", source]
+    for engine in _STARTED:
+        with suppress(FileNotFoundError):  # it is destroyed
+            last = engine.log.read_text(errors="replace").splitlines()[-_SHOWN_LINES:]
+            lines += [f"The last lines of {engine.log}:", *last]
+    return "\n".join(lines)
 
 
 def read_page(address: str) -> str:
@@ -130,6 +148,7 @@ class Engine:
                 shutil.rmtree(self.home, ignore_errors=True)
             raise
         self.has_run = True
+        _STARTED.add(self)
 
     def _answers(self) -> bool:
         with socket.socket(socket.AF_UNIX) as client, suppress(OSError):

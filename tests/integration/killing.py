@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager
 from pathlib import Path
 
-from integration.harness import PATIENCE, Engine
+from integration.harness import PATIENCE, Engine, describe_wait
 from integration.wholeness import flaws
 
 
@@ -14,7 +14,7 @@ def wait_until(holds: Callable[[], object], what: str, limit_s: float = 60) -> N
     """Looks often: the next step may be a millisecond away."""
     deadline = time.monotonic() + limit_s * PATIENCE
     while not holds():
-        assert time.monotonic() < deadline, what
+        assert time.monotonic() < deadline, describe_wait(holds, what)
         time.sleep(0.0005)
 
 

@@ -16,7 +16,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Self, TypeVar
 
-from integration.harness import BUSYBOX, UnixConnection, busybox_rootfs
+from integration.harness import BUSYBOX, UnixConnection, busybox_rootfs, describe_wait
 from integration.swarm.lab import Lab, LabNode, get_root
 from sampan.linux import namespaces
 
@@ -40,7 +40,7 @@ def until(condition: Callable[[], Result], limit_s: float = WAIT_S) -> Result:
                 return found
         except (RuntimeError, OSError, http.client.HTTPException) as error:
             found = error
-        assert time.monotonic() < deadline, f"it didn't happen: still {found!r}"
+        assert time.monotonic() < deadline, describe_wait(condition, f"still {found!r}")
         time.sleep(0.1)
 
 
