@@ -130,5 +130,9 @@ class WebServer(Server):
         self.call("GET", "/sampan/domains")
         return sum(map(self.log.read_text().count, ("caddy.reloaded", "caddy.started")))
 
+    def count_orders(self):
+        """Return how many certificates were ordered, from all authorities that have run."""
+        return (self.home / "programs.log").read_text().count("Added order")
+
     def find_caddy(self):
         return Caddy(self.home / "data/domains/caddy").find_pid()

@@ -15,7 +15,7 @@ from integration.internet.counted import (
     visiting_exactly_once,
 )
 from integration.internet.test_domain_guards import either, list_problems  # noqa: F401
-from integration.internet.test_domains import machine, run_site, server  # noqa: F401
+from integration.internet.test_domains import forget_sites, machine, run_site, server  # noqa: F401
 
 # ruff: noqa: F811
 pytestmark = pytest.mark.timeout(240)
@@ -119,8 +119,8 @@ def test_unhealthy_and_paused_replicas_get_nothing_while_another_is_well(either)
 
 def test_names_that_come_seconds_apart_raise_no_alarm_and_are_ordered_once(machine):
     names = [f"site{number}.test" for number in range(3)]
-    before = (machine.home / "programs.log").read_text().count("Added order")
     with machine.running_authority(is_slow=True):
+        before = machine.count_orders()
         errors = set()
         for name in names:
             run_site(machine, name, name)
@@ -130,10 +130,8 @@ def test_names_that_come_seconds_apart_raise_no_alarm_and_are_ordered_once(machi
             machine.await_page(name, name)
     assert not [error for error in errors if error and "listen" not in error]
     assert "certificate" not in list_problems(machine)
-    assert (machine.home / "programs.log").read_text().count("Added order") - before == len(names)
-    machine.remove_containers()
-    eventually(lambda: not machine.find_caddy())
-    machine.shell(f"rm -r {machine.home}/data/domains")  # with the account of this authority
+    assert machine.count_orders() - before == len(names)
+    forget_sites(machine)
 
 
 def test_a_projects_names_come_together_and_a_wrong_name_is_not_tried_at_each_reload(either):

@@ -54,9 +54,15 @@ def machine():
 def server(machine):
     with machine.running_authority():
         yield machine
-        machine.remove_containers()
-        eventually(lambda: not machine.find_caddy())
-    machine.shell(f"rm -rf {machine.home}/data/domains {machine.folder}/* /usr/local/bin/caddy")
+        forget_sites(machine)
+
+
+def forget_sites(server):
+    """Remove all sites with their files, certificates and the account at the authority."""
+    server.remove_containers()
+    eventually(lambda: not server.find_caddy())
+    server.call("GET", "/sampan/domains")  # answers once the engine has removed its own files
+    server.shell(f"rm -rf {server.home}/data/domains {server.folder}/* /usr/local/bin/caddy")
 
 
 def run_site(server, name, domain, *flags, check=True):
@@ -228,6 +234,7 @@ def test_a_renewal_that_fails_is_a_problem(machine):
     assert machine.sampan("status", check=False).returncode == 1
     machine.remove_containers()
     eventually(lambda: not machine.describe("brief.test") and "brief.test" not in list_problems())
+    forget_sites(machine)
 
 
 def test_a_restore_brings_back_certificates_and_sockets_without_the_authority(tmp_path):
