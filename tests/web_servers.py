@@ -77,7 +77,7 @@ http_access allow all
 
 
 def proxy_to(address):
-    """Return the content of an nginx `location` before a registry, as docs/hub.md has it."""
+    """Return the content of an nginx `location` before a registry, as the manual has it."""
     return f"""
         proxy_pass http://{address}; proxy_http_version 1.1; proxy_request_buffering off;
         proxy_set_header Host $http_host; proxy_set_header X-Forwarded-Proto $scheme;

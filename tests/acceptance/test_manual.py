@@ -19,10 +19,15 @@ STORIES = {  # pages that continue each other
     "readme": ["README.md"],
     "start": ["docs/start.md"],
     "engine": [
-        f"docs/{name}.md" for name in ("settings", "build", "compose", "backup", "troubleshooting")
+        *(f"docs/reference/{name}.md" for name in ("settings", "build", "compose")),
+        "docs/troubleshooting.md",
     ],
-    "hub": ["docs/hub.md", "docs/hub-administration.md", "docs/hub-automation.md"],
-    "swarm": ["docs/swarm.md", "docs/services.md"],
+    "hub": [
+        "docs/reference/hub.md",
+        "docs/reference/hub-administration.md",
+        "docs/reference/hub-automation.md",
+    ],
+    "swarm": ["docs/reference/swarm.md", "docs/reference/services.md"],
 }
 _BLOCK = re.compile(r"^```(\w*)\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 _DONE_BY_SETUP = re.compile(r"^(apt-get|git clone|scripts/(demo|install|test))\b.*\n", re.MULTILINE)
@@ -87,6 +92,7 @@ def test_the_commands_succeed(story, tmp_path):
 
 
 def test_every_page_with_commands_is_in_a_story():
-    pages = [f"docs/{path.name}" for path in (ROOT / "docs").glob("*.md")]
+    paths = [path for path in (ROOT / "docs").rglob("*.md") if path.parent.name != "internals"]
+    pages = [str(path.relative_to(ROOT)) for path in paths]
     told = {page for story in STORIES.values() for page in story}
     assert [page for page in pages if read_commands(page) and page not in told] == []

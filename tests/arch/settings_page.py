@@ -1,4 +1,4 @@
-"""`scripts/settings-page`: the tables of docs/settings.md, made of the list of settings.
+"""`scripts/settings-page`: the tables of docs/reference/settings.md, made of the list of settings.
 
 scripts/settings-page            to standard output
 scripts/settings-page --write    into the page, between its two marks
@@ -13,7 +13,7 @@ from sampan.daemon.configuration.builder_config import BuilderConfig
 from sampan.daemon.configuration.config import SETTINGS, DaemonConfig
 from sampan.daemon.configuration.settings import Setting, SettingKind
 
-PAGE = Path(__file__).parents[2] / "docs" / "settings.md"
+PAGE = Path(__file__).parents[2] / "docs" / "reference" / "settings.md"
 BEGIN = "<!-- made by scripts/settings-page -->"
 END = "<!-- end -->"
 

@@ -37,7 +37,7 @@ EXCLUDED = "excluded"
 MISSING = "doesn't exist"
 ELSEWHERE = "a Compose file that isn't on this machine"
 
-# docs/backup.md describes this rule: first trees, then paths whose entries may well be data.
+# docs/internals/backups.md has this rule: first trees, then paths whose entries may well be data.
 _SYSTEM = re.compile(
     r"/(proc|sys|dev|boot|run(?!/media)|(usr/)?(s?bin|lib(32|64)?)|usr/share/zoneinfo|etc/ssl/certs"
     r"|tmp/\.X11-unix|var/log/journal|var/lib/(containerd|dbus)"

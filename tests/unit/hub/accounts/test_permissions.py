@@ -1,4 +1,4 @@
-"""The permission matrix, row for row as docs/hub.md states it."""
+"""The permission matrix, row for row as docs/reference/hub.md states it."""
 
 from functools import partial
 

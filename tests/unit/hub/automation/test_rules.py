@@ -97,7 +97,7 @@ def test_build_arguments():
             parse_arguments(wrong)
 
 
-# rows about what isn't offered here: docs/hub-automation.md says so
+# rows about what isn't offered here: docs/reference/hub-automation.md says so
 
 
 def test_a_tag_is_built_once_by_the_first_rule_about_it():
