@@ -43,6 +43,7 @@ class Browser(Program):
         return self._port_file.exists() and "\n" in self._port_file.read_text()
 
     def __exit__(self, *_: object) -> None:
+        self._loop.run_until_complete(self._socket.close())
         self._loop.run_until_complete(self._session.close())
         self._loop.close()
         self.stop()
