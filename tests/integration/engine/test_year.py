@@ -6,12 +6,16 @@ import sys
 
 import pytest
 
-from bench.reliability.year.machine import live_years
+from bench.reliability.year.machine import live_years, replay
 from integration.harness import ROOT
 
 pytestmark = pytest.mark.timeout(1200)
 
 STEPS = 20
+# Steps that have found a fault, and that no simpler test repeats.
+FOUND = """
+update db broken docker-compose & kill KILL at set-back  # db's successor was taken for a migration
+"""
 
 
 def choose_seed():
@@ -31,3 +35,7 @@ def test_no_law_breaks_while_an_owner_and_the_night_use_all_features(capsys):
     outcome = live_years(STEPS, seed)
     assert outcome.faults == [], again
     assert outcome.figures["steps"] == STEPS
+
+
+def test_steps_that_once_broke_a_law_hold_it():
+    assert replay(FOUND).faults == []

@@ -68,6 +68,26 @@ def test_an_update_during_the_start_of_its_container_leaves_it_running(engine, p
             check_both_succeeded(engine, replacing, starting)
 
 
+@pytest.mark.parametrize("verb", ["stop", "kill", "kill?signal=TERM"])
+def test_a_stop_holds_that_comes_before_the_successor(engine, points, verb):
+    waits = CONFIG | {"Cmd": ["sh", "-c", "trap exit TERM; sleep 600 & wait"]}
+    stop_first = CONFIG["Labels"] | {"org.sampan.update.order": "stop-first"}
+    slow = stop_first | {"org.sampan.update.monitor": "1m"}
+    engine.remove_containers()
+    engine.call("POST", "/containers/create?name=idle", waits)
+    engine.call("POST", START)
+    eventually(lambda: "sleep" in str(engine.call("GET", "/containers/idle/top")["Processes"][1:]))
+    body = json.dumps({"Config": waits | {"Labels": slow}})
+    with points.hold(StoppingPoint.PLANNED) as hold, send(engine, REPLACE, body) as replacing:
+        eventually(hold.is_reached)
+        with send(engine, f"/containers/idle/{verb}") as stopping:
+            eventually(lambda: not engine.read_state("idle")["Running"])
+            hold.end()
+            assert stopping.getresponse().status == 204
+        assert b"stopped meanwhile" in replacing.getresponse().read()
+    assert engine.call("GET", "/info")["ContainersRunning"] == 0
+
+
 def check_both_succeeded(engine, replacing, starting):
     assert starting.getresponse().status == 204
     answer = replacing.getresponse()

@@ -61,7 +61,8 @@ class ServiceVerbs(ContainerVerb, kw_only=True):
             if halves[0].state.status == "exited":  # a crash is no problem once its owner says so
                 await self.registry.update_anyway(halves[0].id, _mark_ended_on_request)
             await self.stopper.stop(text, timeout_s, signal_name)
-            return
+            if not (halves := await self._list_late_halves(halves[0])):
+                return
         await self._call_off(halves)
         await together(*map(stop_half, halves))
         await self.live.starts.until(lambda: not all(half.id in self.registry for half in halves))
@@ -69,16 +70,19 @@ class ServiceVerbs(ContainerVerb, kw_only=True):
     async def kill(self, text: str, signal_name: str) -> None:
         if len(halves := self._list_halves(text)) == 1:
             await self.stopper.kill(text, signal_name)
-        elif (number := parse_signal(signal_name or "KILL")) == signal.SIGKILL:
-            await self.stop(text, 0, "KILL")
+            is_end = is_ending(halves[0], parse_signal(signal_name or "KILL"))
+            if not (is_end and (halves := await self._list_late_halves(halves[0]))):
+                return
+        if (number := parse_signal(signal_name or "KILL")) == signal.SIGKILL:
+            await self.stop(halves[0].id, 0, "KILL")
+            return
+        if is_ending(halves[0], number):
+            await self._call_off(halves)
         else:
-            if is_ending(halves[0], number):
-                await self._call_off(halves)
-            else:
-                halves = await self._list_serving(text)
-            for half in halves:
-                with suppress(CannotKill, NotFound):
-                    await self.stopper.kill(half.id, signal_name)
+            halves = await self._list_serving(text)
+        for half in halves:
+            with suppress(CannotKill, NotFound):
+                await self.stopper.kill(half.id, signal_name)
 
     async def prepare_removal(self, text: str, *, force: bool) -> bool:
         """Undo the stop-first update of a container that is to be removed, with its set-back.
@@ -130,6 +134,20 @@ class ServiceVerbs(ContainerVerb, kw_only=True):
         named = self.registry.get(text)
         listed = (named.succession and self.registry.find(named.succession.other)) or named
         return [listed, *self.registry.list_counterparts(listed.id)]
+
+    async def _list_late_halves(self, stopped: Container) -> Halves:
+        """Return the halves of an update that began before this stop was over, or none.
+
+        Such an update has found the container running, so it would start the service again.
+        """
+
+        def is_planned() -> bool:
+            is_updated = stopped.id in self.claims.users.list_updated()
+            return not is_updated or bool(self.registry.list_counterparts(stopped.id))
+
+        await self.live.starts.until(is_planned, PATIENCE_S)
+        halves = self._list_halves(stopped.id) if stopped.id in self.registry else []
+        return halves if any(half.part.role != UNSTARTED for half in halves[1:]) else []
 
     async def _settle(self, text: str, is_settled: Callable[[Halves], bool]) -> Halves:
         """Wait until the halves meet a condition; the name may pass to the new one meanwhile."""

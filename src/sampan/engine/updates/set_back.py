@@ -62,17 +62,20 @@ class SetBack(ContainerVerb, kw_only=True):
     ) -> list[Container]:
         """Return the dependencies that are newer than the old version, and have run to their end.
 
-        Automatic updates keep track of their migrations themselves.
+        Automatic updates keep track of their migrations themselves, and a dependency that is in an
+        update of its own has its data settled by that.
         """
         old = self.registry.find(new.part.other)
         if old is None or change.Command == AUTO_UPDATE:
             return []
+        updated = self.claims.users.list_updated(with_drain=True)
         return [
             container
             for container in needed
             if container.created_ns > old.created_ns
             and container.state.started_ns // NANOS >= change.Time
             and not container.state.running
+            and container.id not in updated
         ]
 
     async def _judge_migrated(
