@@ -61,6 +61,7 @@ class SubjectHistory(msgspec.Struct):
     begun_ns: int = 0  # of an update whose dependants are yet to be restarted
     stopped: set[str] = set()  # the replicas that this update has stopped
     fault: SubjectFault | None = None
+    group: str = ""  # no rename changes it
 
     def list_banned(self, cause: BanCause) -> set[Digest]:
         return {digest for digest, reason in self.failures.items() if reason == cause}
@@ -111,8 +112,16 @@ class ReleaseChecker(Collaborator, kw_only=True):
 
     async def save(self, watched: Watched) -> None:
         async with self._saving:
-            body = msgspec.json.encode(self.get_history(watched))
+            history = self.get_history(watched)
+            history.group = watched.group
+            body = msgspec.json.encode(history)
             await self.workers.run(self.documents.put, self._find_subject(watched), body)
+
+    async def follow_missed_rename(self, watched: Watched) -> None:
+        """Move a lone container's history if the last daemon ended between a rename and that."""
+        subjects = [key for key, kept in self._histories.items() if kept.group == watched.group]
+        if subjects and watched.subject not in subjects and not watched.container.project:
+            await self.follow_rename(watched, subjects[0].partition(" ")[0])
 
     async def follow_rename(self, watched: Watched, old_name: str) -> None:
         """Move a lone container's history to its new name, away from whoever takes the old one."""

@@ -81,6 +81,8 @@ class ImageUpdater(ContainerVerb, kw_only=True):
     async def run(self) -> None:
         """Load the histories, then check the subjects whenever they are due."""
         await self.checker.load()
+        for watched in self._list_watched():
+            await self.checker.follow_missed_rename(watched)
         await self.installer.unfinished.load()
         self._loaded.set()
         while True:

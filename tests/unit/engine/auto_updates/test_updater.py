@@ -154,6 +154,16 @@ async def test_a_ban_reaches_a_container_that_was_renamed_during_its_update(star
         assert await read_status(updater) == "failed, not tried again: why"
 
 
+async def test_a_ban_follows_a_rename_at_which_the_daemon_ended(start_updater, outside):
+    outside.failure = ReplaceFailed("app", "why", [], DataReport(), "")
+    async with start_updater() as updater:
+        await check(updater)
+    (app,) = updater.registry.list()
+    await updater.registry.update(app.id, lambda old: replace(old, name="wiki"))
+    async with start_updater() as updater:
+        assert await read_status(updater) == "failed, not tried again: why"
+
+
 async def test_a_denial_is_a_problem_until_a_check_succeeds_also_after_a_restart(
     start_updater, outside
 ):
