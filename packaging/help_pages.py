@@ -78,7 +78,18 @@ def list_offers(texts: dict[Words, str]) -> Iterator[str]:
 
 
 def escape(text: str) -> str:
-    return "\\&" + text.replace("\\", "\\e").replace("-", "\\-")
+    """Return a line whose hyphens and quotes can be copied from the page into a shell."""
+    text = text.replace("\\", "\\e").replace("-", "\\-")
+    return "\\&" + text.replace("'", "\\(aq").replace("`", "\\(ga")
+
+
+def render_examples(lines: Sequence[str]) -> Iterator[str]:
+    """Yield each example's comment, and below it the command as one unbroken line."""
+    for line in lines:
+        if line.startswith("  # "):
+            yield f".PP\n{escape(line.removeprefix('  # '))}:"
+        elif line.startswith("  "):
+            yield f".RS 4\n.nf\n{escape(line.strip())}\n.fi\n.RE"
 
 
 def render_page(words: Words, texts: dict[Words, str], version: str) -> Iterator[str]:
@@ -94,6 +105,9 @@ def render_page(words: Words, texts: dict[Words, str], version: str) -> Iterator
         yield from (escape(line) if line else ".PP" for line in about.strip().splitlines())
     for heading, lines in sections.items():
         yield f'.SH "{heading.upper()}"'
+        if heading == "Examples":
+            yield from render_examples(lines)
+            continue
         for item, text in read_items(lines):
             yield f".TP\n.B {escape(item)}\n{escape(text)}" if item else f".PP\n{escape(text)}"
     near = [other for other in texts if other and other[:-1] == words] + [words[:-1]] * bool(words)
@@ -110,7 +124,8 @@ def write_pages(folder: Path, version: str, texts: dict[Words, str]) -> None:
         path.write_bytes(gzip.compress(page.encode(), mtime=0))
 
 
-if len(sys.argv) > 1:
-    write_pages(Path(sys.argv[1]), sys.argv[2], collect_help())
-else:
-    sys.stdout.writelines(f"{line}\n" for line in list_offers(collect_help()))
+if __name__ == "__main__":
+    if len(sys.argv) > 1:
+        write_pages(Path(sys.argv[1]), sys.argv[2], collect_help())
+    else:
+        sys.stdout.writelines(f"{line}\n" for line in list_offers(collect_help()))

@@ -26,6 +26,16 @@ def format_local_time(moment_s: float) -> str:
     return time.strftime("%Y-%m-%d %H:%M:%S %z %Z", time.localtime(moment_s))
 
 
+def format_date(moment_s: float) -> str:
+    """Format a past moment as our own lists do, and as `--since` and `--backup` take it."""
+    return time.strftime("%Y-%m-%d %H:%M", time.localtime(moment_s))
+
+
+def format_due(moment_s: float) -> str:
+    """Format a schedule's next time. It names the local zone, since the schedule has its own."""
+    return time.strftime("%Y-%m-%d %H:%M %Z", time.localtime(moment_s))
+
+
 def format_utc(moment: str) -> str:
     """Format an engine's RFC 3339 time as `inspect --pretty` shows it."""
     return moment.replace("T", " ").replace("Z", " +0000 utc")

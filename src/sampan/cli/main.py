@@ -182,6 +182,10 @@ def _run_verb(context: Context, words: str, arguments: list[str]) -> int:
 
         sys.stdout.write(format_verb_help(words, command))
         return 0
+    if rest and words in GROUPS and not command.raw and not find_row(f"{words} {rest[0]}"):
+        from sampan.cli.usage import complain
+
+        return complain(words, rest[0])
     if not command.raw and (complaint := command.count_complaint(len(rest))):
         return _report_argument_count(words, command, complaint)
     context.words = words

@@ -12,7 +12,7 @@ from _collections_abc import Callable, Iterable, Mapping, Sequence
 
 from sampan.cli.command import Exit
 from sampan.cli.context import Context
-from sampan.lib.text.flags import Flags
+from sampan.lib.text.flags import Flag, Flags
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -27,6 +27,7 @@ Columns = Mapping[str, Column]
 TEMPLATE_STATUS = 64  # of a template that can't be parsed
 MIN_WIDTH = 10
 PADDING = 3
+LIST_FORMAT = Flag("--format string", "Format output: table, json, or a Go template")
 
 
 def align(lines: Sequence[Sequence[str]], *, least: int = MIN_WIDTH, gap: int = PADDING) -> str:

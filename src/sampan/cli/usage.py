@@ -6,6 +6,7 @@ For Docker's commands that Sampan doesn't have, the complaint says so instead of
 import sys
 
 from sampan.cli.command import PROGRAM, Command
+from sampan.cli.commands.help.lessons import list_lessons
 from sampan.cli.hints import Iterable, Sequence
 from sampan.cli.verbs import (
     ALIASES,
@@ -19,8 +20,12 @@ from sampan.cli.verbs import (
 from sampan.lib.text.flags import Flag
 from sampan.lib.text.optionlines import format_option, lay_out_options
 
-COMMON = "run exec ps build pull push images login logout version info"
+COMMON = (
+    "compose status why ps logs exec run build pull push images "
+    "domains updates backup restore undo alerts dashboard"
+)
 NOT_BUILT = {
+    "backup restore": "it is a command of its own: see 'sampan restore --help'",
     "buildx dap": "debugging builds is not supported",
     "buildx debug": "debugging builds is not supported",
     "buildx dial-stdio": "the builder is in the engine: see 'sampan system dial-stdio'",
@@ -35,8 +40,12 @@ NOT_BUILT = {
     "compose alpha": "experimental commands are not supported",
     "compose bridge": "not supported: see 'sampan convert'",
     "compose publish": "not supported: see 'sampan compose push'",
+    "domains add": "give the container the label org.sampan.domain=NAME",
+    "domains rm": "a domain ends when no container has its label org.sampan.domain",
     "plugin": "managed plugins are not supported",
+    "trash rm": "to delete for good, use 'sampan trash empty NAME'",
     "trust": "content trust is not supported: signatures can't be checked",
+    "updates add": "give the container a label such as org.sampan.update=patch",
 }
 
 
@@ -88,39 +97,48 @@ def _list_spellings_of(row: str) -> list[str]:
     return managed + aliases + [words for words in mains if " " not in words]
 
 
-def format_verb_help(words: str, command: Command) -> str:
-    row = find_row(words)
-    spellings = [f"{PROGRAM} {spelling}" for spelling in _list_spellings_of(row)]
-    return format_help(
-        f"{words} {command.usage}",
-        command.description or read_row(row)[2],
-        ("Aliases", f"  {', '.join(spellings)}" if spellings[1:] else ""),
-        ("Options", format_flags(command.flags)),
-    )
-
-
-def format_group_help(group: str) -> str:
+def _format_verbs(group: str) -> str:
     known = GROUPS | list_summaries()
-    verbs = format_commands(
+    return format_commands(
         (words.removeprefix(f"{group} "), summary)
         for words, summary in sorted(known.items())
         if words.rpartition(" ")[0] == group
     )
-    page = format_help(f"{group} COMMAND", GROUPS[group], ("Commands", verbs))
-    return page + format_more(f"{group} ")
+
+
+def format_verb_help(words: str, command: Command) -> str:
+    """Return a verb's page. A verb such as `backup` is a group too, and lists its commands."""
+    row = find_row(words)
+    spellings = [f"{PROGRAM} {spelling}" for spelling in _list_spellings_of(row)]
+    is_group = words in GROUPS
+    page = format_help(
+        f"{words} {command.usage}",
+        command.description or read_row(row)[2],
+        ("Aliases", f"  {', '.join(spellings)}" if spellings[1:] else ""),
+        ("Commands", _format_verbs(words) if is_group else ""),
+        ("Options", format_flags(command.flags)),
+        *list_lessons(row),
+    )
+    return page + format_more(f"{words} ") if is_group else page
+
+
+def format_group_help(group: str) -> str:
+    sections = [("Commands", _format_verbs(group)), *list_lessons(group)]
+    return format_help(f"{group} COMMAND", GROUPS[group], *sections) + format_more(f"{group} ")
 
 
 def format_root_help(flags: Sequence[Flag]) -> str:
-    known = list_summaries()
-    rest = known.keys() - {*COMMON.split(), *GROUPS, *MORE}
-    others = sorted(words for words in rest if " " not in words and not words.startswith("__"))
-    groups = [(words, summary) for words, summary in GROUPS.items() if " " not in words]
+    known = GROUPS | list_summaries()
+    common = COMMON.split()
+    rest = sorted(words for words in known.keys() - {*common, *MORE} if words.isalpha())
+    groups = [(words, GROUPS[words]) for words in rest if words in GROUPS]
+    others = [(words, known[words]) for words in rest if words not in GROUPS]
     page = format_help(
         "[OPTIONS] COMMAND",
         "A Docker-compatible container platform",
-        ("Common Commands", format_commands((words, known[words]) for words in COMMON.split())),
+        ("Common Commands", format_commands((words, known[words]) for words in common)),
         ("Management Commands", format_commands(groups)),
-        ("Commands", format_commands((words, known[words]) for words in others)),
+        ("Commands", format_commands(others)),
         ("Global Options", format_flags(flags)),
     )
     return page + format_more("")
@@ -148,6 +166,12 @@ def complain(group: str, word: str) -> int:
     words = f"{group} {word}".lstrip()
     if reason := NOT_BUILT.get(words) or NOT_BUILT.get(group):
         sys.stderr.write(f"{PROGRAM} {words}: {reason}\n")
+        return 1
+    if group == "backup" and set(word) & set("/:."):
+        from shlex import quote
+
+        advice = f"the repository follows --to: {PROGRAM} backup --to {quote(word)}"
+        sys.stderr.write(f"{PROGRAM} backup takes no argument; {advice}\n")
         return 1
     path = f"{PROGRAM} {group}".rstrip()
     usage = f"\nUsage:  {path}\n" if group else ""

@@ -23,14 +23,14 @@ search | registry.search:SEARCH | - | Search a registry for images
 version | system.version:VERSION | - | Show the version of client and engine
 info | system.info:INFO | - | Display system-wide information
 alerts add | recorder.alerts:ADD | - | Send alerts to a URL
-alerts dismiss | recorder.alerts:DISMISS | - | Put a problem away until it happens again
+alerts dismiss | recorder.alerts:DISMISS | problem - | Put a problem away until it happens again
 alerts ls | recorder.alerts:LS | - | List the receivers of alerts
-alerts rm | recorder.alerts:RM | - | Remove receivers of alerts
-alerts test | recorder.alerts:TEST | - | Send a test message to the receivers
+alerts rm | recorder.alerts:RM | receiver | Remove receivers of alerts
+alerts test | recorder.alerts:TEST | receiver - | Send a test message to the receivers
 attach | containers.attach:ATTACH | running - | \
     Attach the terminal's input and output to a running container
 backup | backups:BACKUP | - | Back up volumes and projects, now and on a schedule
-backup files | backups:FILES | - | List the volumes, folders and files in a backup
+backup files | backups:FILES | volume - | List the volumes, folders and files in a backup
 backup ls | backups:LS | - | List backups and the results of their tests
 backup test | backups:TEST | - | Restore a backup into a temporary project
 commit | containers.commit:COMMIT | container image - | \
@@ -82,10 +82,12 @@ unpause | containers.lifecycle:UNPAUSE | running | \
 update | containers.update:UPDATE | container | Update configuration of one or more containers
 updates | updates:UPDATES | - | List the automatic image updates, and why they wait
 updates hook | updates:HOOK | - | Print the address and secret for a hub's webhook
-updates rollback | updates:ROLLBACK | - | Undo a container's last update, and ban that release
+updates rollback | updates:ROLLBACK | container - | \
+    Undo a container's last update, and ban that release
 wait | containers.lifecycle:WAIT | container | \
     Block until containers stop, then print their exit codes
-why | recorder.status:WHY | container - | Tell what happened to a container or service, and why
+why | recorder.status:WHY | container|project|problem - | \
+    Tell what happened to a container or service, and why
 container inspect | inspect:INSPECT_CONTAINER | container | \
     Display detailed information on one or more containers
 container prune | prune:CONTAINERS | - | Remove all stopped containers
@@ -107,24 +109,24 @@ network inspect | inspect:INSPECT_NETWORK | network | \
 network ls | networks.listing:LS | - | List networks
 network prune | prune:NETWORKS | - | Remove all unused networks
 network rm | networks.listing:RM | network | Remove one or more networks
-job cancel | jobs:CANCEL | - | Stop the run of a job that is in flight
+job cancel | jobs:CANCEL | job | Stop the run of a job that is in flight
 job create | jobs:CREATE | - image files | Create a job, with or without a schedule
-job inspect | jobs:INSPECT | - | Display a job or one of its runs in detail
-job logs | jobs:LOGS | - | Fetch the logs of a job's run
+job inspect | jobs:INSPECT | job - | Display a job or one of its runs in detail
+job logs | jobs:LOGS | job - | Fetch the logs of a job's run
 job ls | jobs:LS | - | List jobs
-job pause | jobs:PAUSE | - | Suspend the schedule of jobs
+job pause | jobs:PAUSE | job | Suspend the schedule of jobs
 job prune | jobs:PRUNE | - | Remove idle jobs that have no schedule
-job rm | jobs:RM | - | Remove one or more jobs
-job run | jobs:RUN | - | Run a job now
-job runs | jobs:RUNS | - | List the runs of a job
-job unpause | jobs:UNPAUSE | - | Resume the schedule of jobs
-job wait | jobs:WAIT | - | Wait for a job's run, and exit with its code
+job rm | jobs:RM | job | Remove one or more jobs
+job run | jobs:RUN | job - | Run a job now
+job runs | jobs:RUNS | job - | List the runs of a job
+job unpause | jobs:UNPAUSE | job | Resume the schedule of jobs
+job wait | jobs:WAIT | job - | Wait for a job's run, and exit with its code
 socket create | system.sockets:CREATE | - | Make a restricted socket for a program of the host
 socket ls | system.sockets:LS | - | List restricted sockets
-socket rm | system.sockets:RM | - | Remove restricted sockets
-trash empty | volumes.trash:EMPTY | - | Delete what is in the trash for good
+socket rm | system.sockets:RM | socket | Remove restricted sockets
+trash empty | volumes.trash:EMPTY | trash | Delete what is in the trash for good
 trash ls | volumes.trash:LS | - | List removed containers, volumes and networks
-trash restore | volumes.trash:RESTORE | - | Bring something back from the trash
+trash restore | volumes.trash:RESTORE | trash | Bring something back from the trash
 volume clone | volumes.copies:CLONE | volume - | Copy a volume to a new one
 volume create | volumes.verbs:CREATE | - | Create a volume
 volume export | volumes.copies:EXPORT | volume - | Write a volume to a tar archive
@@ -243,15 +245,25 @@ MORE = {
     "builder build": "build",
     "buildx prune": "builder prune",
     "container ls": "ps",
+    "domains ls": "domains",
     "image ls": "images",
     "image rm": "rmi",
     "system events": "events",
     "system info": "info",
+    "updates ls": "updates",
 }
 _OF_MODULE = {"container": "containers.", "image": "images."}
 _RENAMED = ("ps", "images", "rmi")
 
 ALIASES = {
+    "alerts list": "alerts ls",
+    "alerts remove": "alerts rm",
+    "backup list": "backup ls",
+    "domains list": "domains ls",
+    "socket list": "socket ls",
+    "socket remove": "socket rm",
+    "trash list": "trash ls",
+    "updates list": "updates ls",
     "buildx b": "buildx build",
     "buildx f": "buildx bake",
     "container list": "container ls",

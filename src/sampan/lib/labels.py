@@ -1,8 +1,9 @@
 """Our labels, by which settings travel through Docker's API: their names, places and values.
 
-A new label is a constant and a row in `KNOWN`. Its users look it up in `read_labels(...)`, or for a
-container in `Container.own_labels`, which leaves out the labels of the image. Both give keys and
-values in one spelling; a value that makes no sense stays as it is, and `check_labels` names it.
+A new label is a constant, a row in `KNOWN`, and a text in `cli/commands/help/label_texts.py`. Its
+users look it up in `read_labels(...)`, or for a container in `Container.own_labels`, which leaves
+out the labels of the image. Both give keys and values in one spelling; a value that makes no sense
+stays as it is, and `check_labels` names it.
 """
 
 from collections.abc import Callable, Iterable, Mapping
@@ -130,7 +131,10 @@ class KnownLabel(LightRecord, frozen=True):
 
 
 _SPAN = KnownLabel((CONTAINER,), (), tidy_span, "a time such as 30s, 12h or 3d")
-_OF_SERVICE = KnownLabel((SERVICE,), tidy=str)  # swarm/service_labels.py refuses wrong values
+# swarm/service_labels.py refuses wrong values of a service's labels.
+_NUMBER = KnownLabel((SERVICE,), (), str, "a whole number")
+_PORTS = KnownLabel((SERVICE,), (), str, "target ports with commas")
+_PACE = KnownLabel((SERVICE,), (), tidy_span, _SPAN.form)
 KNOWN: Mapping[str, KnownLabel] = {
     HEALTH_ON_FAILURE: KnownLabel((CONTAINER, TASK), HEALTH_REACTIONS),
     UPDATE: KnownLabel((CONTAINER,), ("digest", "minor", "patch"), _check_pattern, "/REGEX/"),
@@ -159,12 +163,17 @@ KNOWN: Mapping[str, KnownLabel] = {
     BACKUP_EXCLUDE: KnownLabel((CONTAINER,), (), _tidy_paths, "absolute paths with commas"),
     BACKUP_TEST: KnownLabel((CONTAINER,), SWITCH),
     BACKUP_TRIAL: KnownLabel((CONTAINER, VOLUME, NETWORK), tidy=str),
-    **{f"{PREFIX}scale.{key}": _OF_SERVICE for key in ("min", "max", "cpu", "requests")},
-    **{f"{PREFIX}proxy-protocol.{key}": _OF_SERVICE for key in ("v1", "v2")},
-    **{PREFIX + key: _OF_SERVICE for key in ("keep-source", "schedule", "schedule.timezone")},
-    **{PREFIX + key: KnownLabel((SERVICE,), (), tidy_span) for key in ("rebalance", "scale.calm")},
+    **{f"{PREFIX}scale.{key}": _NUMBER for key in ("min", "max", "requests")},
+    f"{PREFIX}scale.cpu": KnownLabel((SERVICE,), (), str, "a percentage such as 70%"),
+    f"{PREFIX}scale.calm": _PACE,
+    f"{PREFIX}rebalance": _PACE,
+    f"{PREFIX}keep-source": _PORTS,
+    f"{PREFIX}proxy-protocol.v1": _PORTS,
+    f"{PREFIX}proxy-protocol.v2": _PORTS,
+    f"{PREFIX}schedule": KnownLabel((SERVICE,), (), str, "cron's five fields, or @daily"),
+    f"{PREFIX}schedule.timezone": KnownLabel((SERVICE,), (), str, "a zone such as Europe/Berlin"),
     f"{PREFIX}schedule.overlap": KnownLabel((SERVICE,), ("skip", "wait", "replace")),
-    f"{PREFIX}on-update": KnownLabel(("secret", "config"), tidy=str),
+    f"{PREFIX}on-update": KnownLabel(("secret", "config"), (), str, "a signal, restart or nothing"),
     f"{PREFIX}send-volumes": KnownLabel(("node",), SWITCH),
     f"{PREFIX}stand-in": KnownLabel(("image", CONTAINER), tidy=str),
 }

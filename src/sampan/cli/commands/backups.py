@@ -4,18 +4,21 @@ import binascii
 import os
 import sys
 import time
+from contextlib import suppress
 from pathlib import Path
 
 from sampan.cli.command import Command, Exit
 from sampan.cli.context import Context
 from sampan.cli.hints import Any
-from sampan.cli.human import format_local_time, format_size, parse_seconds
-from sampan.cli.output import align
+from sampan.cli.human import format_date, format_due, format_size, parse_seconds
+from sampan.cli.output import LIST_FORMAT, Columns, Listing, align
 from sampan.errors import SampanError
 from sampan.lib.features import BACKUP_CHOICES, BACKUP_FILES, BACKUPS
 from sampan.lib.jsontext import encode
 from sampan.lib.text.flags import Flag, Flags
 from sampan.lib.text.textfile import NotText, decode_text
+from sampan.lib.units import NANOS
+from sampan.wire.recorder.moments import parse_moment_end_s
 
 _SERVERS = ("sftp:", "s3:", "rest:", "b2:", "azure:", "gs:")
 _CREDENTIALS = ("AWS_", "B2_", "AZURE_", "GOOGLE_", "RESTIC_REST_", "RESTIC_CACERT")
@@ -24,8 +27,18 @@ _FEATURES = {
     **dict.fromkeys(("include", "exclude", "max-dump", "dry-run", "project"), BACKUP_CHOICES),
     **dict.fromkeys(("swarm", "unguarded"), BACKUP_FILES),
 }
-_DATE_FORMS = {"%Y-%m-%d": 2, "%Y-%m-%d %H:%M": 4}  # with the last field's place in a time tuple
+_HEX = frozenset("0123456789abcdefABCDEF")
 _LOGGED_LINES = 10  # of progress, of which one is printed where no terminal shows them
+_BACKUPS: Columns = {
+    "ID": ("BACKUP", lambda row: row["ID"]),
+    "CreatedAt": ("CREATED", lambda row: format_date(parse_seconds(row["Created"]))),
+    "Engine": ("ENGINE", lambda row: row["Engine"]),
+    "Volumes": ("VOLUMES", lambda row: str(row["Volumes"])),
+    "Containers": ("CONTAINERS", lambda row: str(row["Containers"])),
+    "Size": ("SIZE", lambda row: format_size(row["Size"])),
+    "Status": ("STATUS", lambda row: "incomplete" if row["Problems"] else "complete"),
+    "Test": ("TEST", lambda row: row["Test"]),
+}
 
 
 def _is_pattern(text: str) -> bool:
@@ -75,15 +88,13 @@ def _read_key(file: str) -> str:
 
 
 def _choose_backup(text: str) -> dict[str, object]:
-    """Return the request's fields for an ID, `latest`, or a local date with or without a time."""
-    for form, span in _DATE_FORMS.items():
-        try:
-            moment = list(time.strptime(text.replace("T", " "), form))
-        except ValueError:
-            continue
-        moment[span] += 1  # mktime carries it over
-        return {"until_s": int(time.mktime(tuple(moment)))}  # type: ignore[arg-type]
-    return {"backup": "" if text.lower() == "latest" else text}
+    """Return the request's fields for an ID, `latest`, or the last backup of a day or a time."""
+    if text.lower() == "latest":
+        return {"backup": ""}
+    if not set(text) <= _HEX:  # "12d" begins an ID
+        with suppress(ValueError):
+            return {"until_s": int(parse_moment_end_s(text, time.time()))}
+    return {"backup": text}
 
 
 def _require_features(context: Context, flags: Flags, target: str) -> None:
@@ -132,9 +143,18 @@ def _run_job(context: Context, flags: Flags, kind: str, **request: object) -> An
     raise SampanError("Error: the engine ended before the job was done")
 
 
+def _tell_schedule(context: Context) -> None:
+    """Say when the engine makes its next backup: a first one sets a schedule unasked."""
+    status = context.client.find("/backups/status")
+    if status and status["due_ns"]:
+        context.say(f"Next backup: {format_due(status['due_ns'] / NANOS)}")
+
+
 def run_backup(context: Context, flags: Flags, _names: list[str]) -> None:
     if not flags.on("dry-run"):
         _run_job(context, flags, "save")
+        if any(map(flags.given, ("to", "schedule", "timezone"))):
+            _tell_schedule(context)
         return
     rows = [["DATA", "SIZE", "SAVED", "USED BY"]]
     listing = _run_job(context, flags, "plan")
@@ -153,47 +173,45 @@ def run_backup_test(context: Context, flags: Flags, _names: list[str]) -> None:
     _run_job(context, flags, "test")
 
 
-def _format_date(moment: str) -> str:
-    """Format an engine's time as a local one that `--backup` takes."""
-    return time.strftime("%Y-%m-%d %H:%M", time.localtime(parse_seconds(moment)))
+def _format_file_name(row: dict[str, Any]) -> str:
+    return str(row["Name"]) if row["Name"].isprintable() else repr(row["Name"])
+
+
+def _format_file_size(row: dict[str, Any]) -> str:
+    return "" if row["Size"] is None else format_size(row["Size"])
 
 
 def run_backup_files(context: Context, flags: Flags, names: list[str]) -> None:
     context.client.require(BACKUP_FILES, "backup files")
     target = _complete_name("".join(names))
-    listing = _run_job(context, flags, "files", target=target, recursive=flags.on("recursive"))
+    rows = _run_job(context, flags, "files", target=target, recursive=flags.on("recursive"))
     if flags.on("json"):
-        context.say(encode(listing))
+        context.say(encode(rows))
         return
-    rows = [["NAME", "SIZE", "CHANGED" if target else "USED BY"]]
-    for row in listing:
-        name = row["Name"] if row["Name"].isprintable() else repr(row["Name"])
-        size = "" if row["Size"] is None else format_size(row["Size"])
-        rows.append(
-            [name, size, _format_date(row["Changed"]) if target else ", ".join(row["Users"])]
-        )
-    context.out(align(rows))
+    columns: dict[str, Any] = {
+        "Name": ("NAME", _format_file_name),
+        "Size": ("SIZE", _format_file_size),
+    }
+    if target:
+        columns["ChangedAt"] = ("CHANGED", lambda row: format_date(parse_seconds(row["Changed"])))
+    else:
+        columns["UsedBy"] = ("USED BY", lambda row: ", ".join(row["Users"]))
+    listing = Listing("*formatter.savedFileContext", columns, tuple(columns))
+    context.out(listing.text(rows, flags.text("format")))
 
 
 def run_backup_ls(context: Context, flags: Flags, _names: list[str]) -> None:
-    listing = _run_job(context, flags, "list")
+    report = _run_job(context, flags, "list")
     if flags.on("json"):
-        context.say(encode(listing))
+        context.say(encode(report))
         return
-    rows = [["BACKUP", "CREATED", "ENGINE", "VOLUMES", "CONTAINERS", "SIZE", "STATUS", "TEST"]]
-    rows += [
-        [
-            *(one["ID"], _format_date(one["Created"]), one["Engine"]),
-            *(str(one["Volumes"]), str(one["Containers"]), format_size(one["Size"])),
-            *("incomplete" if one["Problems"] else "complete", one["Test"]),
-        ]
-        for one in listing["Backups"]
-    ]
-    context.out(align(rows))
-    if listing["Failure"]:
-        context.err(f"The last backup failed: {listing['Failure']}\n")
-    if listing["Next"]:
-        context.err(f"Next backup: {format_local_time(listing['Next'])}\n")
+    format_text = "{{.ID}}" if flags.on("quiet") else flags.text("format")
+    listing = Listing("*formatter.backupContext", _BACKUPS, tuple(_BACKUPS))
+    context.out(listing.text(report["Backups"], format_text))
+    if report["Failure"]:
+        context.err(f"The last backup failed: {report['Failure']}\n")
+    if report["Next"] and format_text in {"", "table"}:
+        context.err(f"Next backup: {format_due(report['Next'])}\n")
 
 
 def run_restore(context: Context, flags: Flags, names: list[str]) -> None:
@@ -220,11 +238,12 @@ def run_restore(context: Context, flags: Flags, names: list[str]) -> None:
 
 _KEY = Flag("--key-file string", "File with the key of an existing repository (- for STDIN)")
 _FROM = (Flag("--from string", "Repository, if not that of this engine's backups"), _KEY)
-_WHICH = Flag("--backup string", "ID, date (2026-12-22) or latest")
+_WHICH = Flag("--backup string", "ID, latest, or the last one up to 2026-12-22, yesterday, ...")
+_JSON = Flag("--json", "Print the engine's whole answer, with exact sizes and times")
 
 BACKUP = Command(
     run_backup,
-    "[OPTIONS] | ls | files | test",
+    "[OPTIONS]",
     flags=(
         Flag("--to string", "Repository: a folder, sftp:USER@HOST:PATH or s3:HOST/BUCKET"),
         _KEY,
@@ -238,9 +257,12 @@ BACKUP = Command(
         Flag("--dry-run", "List what would be saved and what not, and change nothing"),
         Flag("--webhook string", "URL that is told of failed and missed backups"),
     ),
-    most=0,
 )
-LS = Command(run_backup_ls, "[OPTIONS]", flags=(*_FROM, Flag("--json", "Print JSON")))
+LS = Command(
+    run_backup_ls,
+    "[OPTIONS]",
+    flags=(*_FROM, LIST_FORMAT, _JSON, Flag("-q, --quiet", "Only display ids")),
+)
 FILES = Command(
     run_backup_files,
     "[OPTIONS] [VOLUME[:FILE]|CONTAINER:PATH|PATH]",
@@ -248,7 +270,8 @@ FILES = Command(
         *_FROM,
         _WHICH,
         Flag("-r, --recursive", "List the files in all subfolders too"),
-        Flag("--json", "Print JSON"),
+        LIST_FORMAT,
+        _JSON,
     ),
 )
 TEST = Command(run_backup_test, "[OPTIONS]", flags=(*_FROM, _WHICH))

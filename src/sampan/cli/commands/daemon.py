@@ -5,10 +5,15 @@ from sampan.cli.context import Context
 from sampan.lib.text.flags import Flags
 
 
-def run_daemon(_context: Context, _flags: Flags, words: list[str]) -> int:
+def run_daemon(context: Context, _flags: Flags, words: list[str]) -> int:
     # Imported by name, because the command line may not depend on the daemon.
     module = __import__("sampan.daemon.main", fromlist=["entry"])
-    return int(module.entry(words))
+    status = int(module.entry(words))
+    if status == 0 and "--help" in words:
+        from sampan.cli.commands.help.lessons import format_lessons
+
+        context.out(format_lessons("daemon"))
+    return status
 
 
 DAEMON = Command(run_daemon, "[OPTIONS]", raw=True)

@@ -8,6 +8,8 @@ from sampan.cli.hints import Sequence
 from sampan.cli.output import Columns, Listing
 from sampan.lib.text.flags import Flags
 
+_SPELLINGS = {"ls": "list", "rm": "remove"}  # those of all other commands
+
 
 def enter_hub(module: str, entry: str, *given: object) -> int:
     """Import a module of the hub, call its function `entry`, and return the exit status.
@@ -23,13 +25,29 @@ def enter_hub(module: str, entry: str, *given: object) -> int:
     return int(getattr(found, entry)(*given))
 
 
-def run_hub(_context: Context, _flags: Flags, words: list[str]) -> int:
+def _run_command(context: Context, entry: str, words: list[str], *more: object) -> int:
+    """Call "module:function" of the hub, and add the examples if it has printed its help."""
+    module, _, name = f"sampan.hub.{entry}".partition(":")
+    try:
+        return enter_hub(module, name, words, *more)
+    except SystemExit as end:  # argparse ends so after --help
+        if end.code:
+            raise
+    from sampan.cli.commands.help.lessons import format_lessons
+
+    context.out(
+        format_lessons(" ".join([context.words, *words[:1]])) or format_lessons(context.words)
+    )
+    return 0
+
+
+def run_hub(context: Context, _flags: Flags, words: list[str]) -> int:
     """Run the image registry server in this process."""
     if words and not words[0].startswith("-"):
         from sampan.cli.usage import complain
 
         return complain("hub", words[0])
-    return enter_hub("sampan.hub.main", "entry", words)
+    return _run_command(context, "main:entry", words)
 
 
 def _show(columns: Columns, items: Sequence[object], format_text: str) -> str:
@@ -39,8 +57,13 @@ def _show(columns: Columns, items: Sequence[object], format_text: str) -> str:
 
 def _delegate(entry: str, usage: str, *more: object) -> Command:
     """Return the verb that hands its words, and `more`, to "module:function" of the hub."""
-    module, _, name = f"sampan.hub.commands.{entry}".partition(":")
-    return Command(lambda _, __, words: enter_hub(module, name, words, *more), usage, raw=True)
+
+    def run(context: Context, _flags: Flags, words: list[str]) -> int:
+        if more and words:  # only the commands with lists have verbs
+            words = [_SPELLINGS.get(words[0], words[0]), *words[1:]]
+        return _run_command(context, f"commands.{entry}", words, *more)
+
+    return Command(run, usage, raw=True)
 
 
 _ROOT = "--root DIR [OPTIONS]"

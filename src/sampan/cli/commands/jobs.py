@@ -1,6 +1,5 @@
 """`sampan job`: containers that the engine runs on request or on a schedule."""
 
-import time
 from collections.abc import Callable
 from typing import Any
 
@@ -12,13 +11,15 @@ from sampan.cli.commands.containers.logs import LOGS as CONTAINER_LOGS
 from sampan.cli.commands.inspect import show
 from sampan.cli.context import Context
 from sampan.cli.each import for_each
-from sampan.cli.human import format_age
-from sampan.cli.output import Listing
+from sampan.cli.human import format_age, format_date, format_due
+from sampan.cli.output import LIST_FORMAT, Listing
 from sampan.cli.runflags.table import SHARED
 from sampan.client.api import encode_body
 from sampan.client.exchange import quote
 from sampan.client.jobs import call_jobs
+from sampan.lib.go.goduration import parse_duration_ns
 from sampan.lib.jsontext import decode
+from sampan.lib.labels import tidy_span
 from sampan.lib.text.flags import Flag, Flags
 from sampan.lib.units import NANOS
 from sampan.rpc import jobs
@@ -26,11 +27,17 @@ from sampan.rpc.jobs import JobChoice, JobRun, RunChoice, RunReply
 from sampan.wire.buildkit.common import Empty
 from sampan.wire.buildkit.protobuf import Message
 
-_FORMAT = Flag("--format string", "Format output: table, json, or a Go template")
 _LABEL = Flag("--label list", "Only jobs with this label: key or key=value")
 _RUN = Flag("--run string", "The run's number or id (default: the latest)")
 _OF_SCHEDULE = ("timezone", "concurrency", "missed-fires")
 _NOT_FOR_JOBS = {"cidfile", "name", "platform", "rm", "use-api-socket"}
+
+
+def _parse_span_ns(text: str) -> int:
+    try:
+        return parse_duration_ns(tidy_span(text))
+    except ValueError:
+        raise ValueError("write a time such as 30s, 10m or 2 hours") from None
 
 
 def run_create(context: Context, flags: Flags, words: list[str]) -> None:
@@ -59,8 +66,12 @@ def run_create(context: Context, flags: Flags, words: list[str]) -> None:
     context.say(create_container(context, flags, body, words[1], create))
 
 
-def _format_moment(moment_ns: int) -> str:
+def _format_age(moment_ns: int) -> str:
     return format_age(moment_ns / NANOS) if moment_ns else ""
+
+
+def _format_date(moment_ns: int) -> str:
+    return format_date(moment_ns / NANOS) if moment_ns else ""
 
 
 def _format_exit(run: JobRun | None) -> str:
@@ -68,8 +79,7 @@ def _format_exit(run: JobRun | None) -> str:
 
 
 def _format_next(job: jobs.JobInfo) -> str:
-    due_s = job.next_fire_at_nano / NANOS
-    return time.strftime("%Y-%m-%d %H:%M %Z", time.localtime(due_s)) if due_s else ""
+    return format_due(job.next_fire_at_nano / NANOS) if job.next_fire_at_nano else ""
 
 
 def _format_trigger(job: jobs.JobInfo) -> str:
@@ -99,14 +109,18 @@ def run_runs(context: Context, flags: Flags, names: list[str]) -> None:
         "State": ("STATE", lambda run: run.state),
         "Exit": ("EXIT", _format_exit),
         "Trigger": ("TRIGGER", lambda run: run.trigger.kind),
-        "Started": ("STARTED", lambda run: _format_moment(run.started_at_nano)),
-        "Finished": ("FINISHED", lambda run: _format_moment(run.finished_at_nano)),
+        "StartedAt": ("STARTED", lambda run: _format_date(run.started_at_nano)),
+        "FinishedAt": ("FINISHED", lambda run: _format_date(run.finished_at_nano)),
         "Container": ("CONTAINER", lambda run: "" if run.container_gone else run.container_id[:12]),
         "Error": ("ERROR", lambda run: run.error),
     }
+    ages: dict[str, Any] = {
+        "Started": ("STARTED", lambda run: _format_age(run.started_at_nano)),
+        "Finished": ("FINISHED", lambda run: _format_age(run.finished_at_nano)),
+    }
     query = jobs.RunQuery(names[0], flags.number("limit"), flags.text("before"))
     page = call_jobs(context.client, "ListRuns", query, jobs.RunPage)
-    listing = Listing("*formatter.runContext", columns, tuple(columns))
+    listing = Listing("*formatter.runContext", columns | ages, tuple(columns))
     context.out(listing.text(page.runs, flags.text("format")))
     if page.cursor_stale:
         context.err("That run is no longer kept: these are the newest.\n")
@@ -196,7 +210,7 @@ CREATE = Command(
         Flag("--timezone string", "Time zone of the schedule (default UTC)"),
         Flag("--concurrency string", "A fire during a run: forbid (default) or queue"),
         Flag("--missed-fires string", "Fires while the engine is down: one (default) or skip"),
-        Flag("--timeout duration", "Stop a run after this time"),
+        Flag("--timeout duration", "Stop a run after this time", check=_parse_span_ns),
         Flag("--history uint32", "Number of runs to keep", default=20),
         Flag("--rm-on-success", "Remove the container of a run that succeeded"),
         Flag("--rm-on-failure", "Remove the container of a run that failed"),
@@ -208,16 +222,18 @@ CREATE = Command(
     interspersed=False,
 )
 LS = Command(
-    run_ls, "[OPTIONS]", flags=(_FORMAT, _LABEL, Flag("-q, --quiet", "Only display names"))
+    run_ls, "[OPTIONS]", flags=(LIST_FORMAT, _LABEL, Flag("-q, --quiet", "Only display names"))
 )
 PRUNE = Command(run_prune, "[OPTIONS]", flags=(Flag("-f, --force", "Do not prompt"), _LABEL))
 RUNS = _take_job(
     run_runs,
     Flag("--before string", "Only runs before the one with this id"),
-    _FORMAT,
+    LIST_FORMAT,
     Flag("--limit int", "Number of runs to show (default 20)"),
 )
-INSPECT = _take_job(run_inspect, Flag("-f, --format string", "Format with a Go template"), _RUN)
+INSPECT = _take_job(
+    run_inspect, Flag("-f, --format string", "Format output: json, or a Go template"), _RUN
+)
 RUN = _take_job(run_run, Flag("--reschedule", "Replace the next scheduled run"))
 WAIT = _take_job(run_wait, Flag("--condition string", "terminal (default) or running"), _RUN)
 LOGS = _take_job(run_logs, *CONTAINER_LOGS.flags, _RUN)

@@ -2,7 +2,7 @@
 
 from sampan.cli.command import Command, Exit
 from sampan.cli.context import Context
-from sampan.cli.output import Columns, Listing, render_document
+from sampan.cli.output import LIST_FORMAT, Columns, Listing, render_document
 from sampan.lib.features import AUTO_UPDATES, DATA_ROLLBACK
 from sampan.lib.text.flags import Flag, Flags
 
@@ -18,7 +18,8 @@ _COLUMNS: Columns = {
 def run_updates(context: Context, flags: Flags, _arguments: list[str]) -> None:
     context.client.require(AUTO_UPDATES, "updates")
     listing = Listing("*formatter.updateContext", _COLUMNS, tuple(_COLUMNS))
-    context.out(listing.text(context.client.get("/sampan/updates"), flags.text("format")))
+    format_text = "{{.Name}}" if flags.on("quiet") else flags.text("format")
+    context.out(listing.text(context.client.get("/sampan/updates"), format_text))
 
 
 def run_hook(context: Context, flags: Flags, _arguments: list[str]) -> None:
@@ -49,9 +50,7 @@ ROLLBACK = Command(
 UPDATES = Command(
     run_updates,
     "[OPTIONS]",
-    flags=(Flag("--format string", "Format output: table, json, or a Go template"),),
-    description="List the automatic image updates, and why they wait.\n"
-    "`updates hook` lets a hub trigger them with each push.",
+    flags=(LIST_FORMAT, Flag("-q, --quiet", "Only display names")),
 )
 HOOK = Command(
     run_hook,

@@ -7,6 +7,7 @@ A kind is a name in `sources.SOURCES`, `files`, `folders`, or alternatives such 
 # Flag -> kind of its value, whichever verb it is given to that isn't in VALUES_OF.
 VALUES: dict[str, str] = {
     "availability": "=active|pause|drain",
+    "backup": "backup",
     "ca-cert": "files",
     "ca-key": "files",
     "cap-add": "capability",
@@ -25,6 +26,7 @@ VALUES: dict[str, str] = {
     "image": "image",
     "input": "files",
     "ipc": "=none|private|shareable|host",
+    "key-file": "files",
     "label-file": "files",
     "link": "container",
     "log-driver": "=json-file|local|none",
@@ -71,7 +73,23 @@ VALUES_OF: dict[tuple[str, str], str] = {
     ("service create", "config"): "config",
     ("service create", "mode"): "=replicated|global|replicated-job|global-job",
     ("build", "secret"): "",
+    ("backup", "exclude"): "volume|files",
+    ("backup", "include"): "files",
+    ("backup", "to"): "folders",
+    ("backup files", "from"): "folders",
+    ("backup ls", "from"): "folders",
+    ("backup test", "from"): "folders",
+    ("compose", "project-name"): "project",
+    ("job create", "concurrency"): "=forbid|queue",
+    ("job create", "missed-fires"): "=one|skip",
+    ("job rm", "runs"): "=keep|remove|remove-finished",
+    ("restore", "as"): "files",
+    ("restore", "dump"): "dump",
+    ("restore", "from"): "folders",
+    ("restore", "project"): "project|saved-project",
+    ("socket create", "for"): "level",
 }
+OF_OWN_REPOSITORY = ("backup", "dump", "project")  # flags whose candidates --from makes wrong
 
 
 def get_value_kind(row: str, flag: str) -> str:

@@ -3,12 +3,10 @@
 An engine that can't be reached yields no candidates, because errors would disturb the shell.
 """
 
+from sampan.cli.completion.own_sources import OWN_SOURCES, Candidates
 from sampan.cli.context import Context
 from sampan.cli.hints import Any, Callable, Iterator
 from sampan.errors import SampanError
-
-Candidates = list[tuple[str, str]]  # (word, description)
-
 
 SHELLS = ("bash", "zsh", "fish")
 STACK = "com.docker.stack.namespace"
@@ -100,6 +98,7 @@ SOURCES: dict[str, Callable[[Context], Candidates]] = {
     "stopped": lambda context: _list_containers(context, states=STOPPED),
     "task": _list("/tasks", _describe_task),
     "volume": _list_volumes,
+    **OWN_SOURCES,
 }
 
 

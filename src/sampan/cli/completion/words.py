@@ -4,7 +4,7 @@ own flag tables.
 
 from __future__ import annotations
 
-from sampan.cli.completion.kinds import get_value_kind
+from sampan.cli.completion.kinds import OF_OWN_REPOSITORY, get_value_kind
 from sampan.cli.completion.sources import list_candidates
 from sampan.lib.text.flags import HELP
 
@@ -48,8 +48,13 @@ def list_flags(flags: Sequence[Flag]) -> Completion:
     return Completion((f"--{flag.name}", flag.text.partition("\n")[0]) for flag in shown)
 
 
-def complete_value(context: Context, flag: Flag, row: str = "") -> Completion:
-    """Return the shell completions for the value of a flag of the command `row`."""
+def complete_value(
+    context: Context, flag: Flag, row: str = "", words: Sequence[str] = ()
+) -> Completion:
+    """Return the shell completions for a flag's value, which follows `words` of the verb `row`."""
+    names_repository = any(word.partition("=")[0] == "--from" for word in words)
+    if names_repository and flag.name in OF_OWN_REPOSITORY:
+        return Completion()
     return complete_kind(context, get_value_kind(row, flag.name))
 
 
@@ -90,12 +95,12 @@ def complete_command(
     for word in words:
         scan.take(word)
     if scan.waiting is not None:
-        return complete_value(context, scan.waiting, row)
+        return complete_value(context, scan.waiting, row, words)
     if current.startswith("-") and not scan.only_arguments:
         name, equals, _ = current.partition("=")
         flag = scan.flag_of(name) if equals else None
         if flag is None:
             return list_flags(command.flags)
-        inner = complete_value(context, flag, row)
+        inner = complete_value(context, flag, row, words)
         return Completion(((f"{name}={word}", text) for word, text in inner.found), inner.also)
     return len(scan.arguments)

@@ -44,6 +44,22 @@ def parse_past_moment_s(text: str, now_s: float) -> float:
     return _convert(year, month, day, clock)
 
 
+def parse_moment_end_s(text: str, now_s: float) -> float:
+    """Return the Unix time at which a named day, minute or second ends, or that of a span ago.
+
+    Raises ValueError.
+    """
+    text = re.sub(r"(?<=\d)T(?=\d)", " ", " ".join(text.split()))
+    start_s = parse_past_moment_s(text, now_s)
+    parts = _MOMENT.fullmatch(text.lower())
+    if not parts:
+        return start_s
+    if parts["hour"]:
+        return start_s + (1 if parts["second"] else 60)
+    year, month, day = time.localtime(start_s)[:3]
+    return _convert(year, month, day + 1, [0, 0, 0])
+
+
 def _convert(year: int, month: int, day: int, clock: list[int]) -> float:
     hour, minute, second = clock
     return time.mktime((year, month, day, hour, minute, second, 0, 0, -1))

@@ -148,7 +148,8 @@ def test_logs_are_split_into_the_two_streams(sampan, engine):
 
 def test_logs_since_no_time_at_all_are_refused_before_any_is_read(sampan):
     said = sampan.refusal("logs --since soon c1")
-    assert said == 'invalid value for "since": failed to parse value as time or duration: "soon"\n'
+    first = said.splitlines()[0]
+    assert first == 'invalid value for "since": failed to parse value as time or duration: "soon"'
 
 
 def test_an_error_inside_a_stream_ends_with_1(sampan, engine):

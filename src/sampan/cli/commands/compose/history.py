@@ -1,31 +1,50 @@
 """`history` and `rollback`: the last changes of a project, and the way back."""
 
+from collections.abc import Iterator
+
 from sampan.cli.commands.compose.context import ComposeContext
 from sampan.cli.commands.compose.main import CHANGES_STATUS, Verb
-from sampan.cli.human import format_age, shorten_id
-from sampan.cli.output import align
+from sampan.cli.human import format_date, shorten_id
+from sampan.cli.output import LIST_FORMAT, Columns, Listing
 from sampan.compose.api import Json
 from sampan.compose.apply.rollback import Rollback, group_by_service
 from sampan.lib.text.flags import Flag, Flags
+
+_COLUMNS: Columns = {
+    "Number": ("CHANGE", lambda row: str(row["Number"])),
+    "CreatedAt": ("CREATED", lambda row: format_date(row["Time"])),
+    "Command": ("COMMAND", lambda row: row["Command"]),
+    "Services": ("SERVICES", lambda row: row["Services"]),
+    "PreviousImages": ("PREVIOUS IMAGES", lambda row: row["Images"]),
+    "Changed": ("CHANGED", lambda row: row["Changed"]),
+}
 
 
 def _describe_image(former: Json) -> str:
     return f"{former['Config']['Image']} ({shorten_id(former['Images'][0])})"
 
 
-def run_compose_history(context: ComposeContext, _flags: Flags, names: list[str]) -> None:
-    rows = [["CHANGE", "CREATED", "COMMAND", "SERVICES", "PREVIOUS IMAGES", "CHANGED"]]
+def _list_rows(change: Json, names: list[str]) -> Iterator[Json]:
+    """Yield a row for the services that a change has replaced, and one for each that failed."""
+    formers = group_by_service(change)
+    formers = {name: former for name, former in formers.items() if not names or name in names}
+    if formers:
+        images = ", ".join(map(_describe_image, formers.values()))
+        changed = "; ".join(former.get("Differences", "") for former in formers.values())
+        yield {**change, "Services": ", ".join(formers), "Images": images, "Changed": changed}
+    for failure in change.get("Failed") or ():
+        if not names or failure["Service"] in names:
+            reason = " ".join(failure["Reason"].split())[:120]
+            changed = f"FAILED ({reason}) {failure['Differences']}"
+            yield {**change, "Services": failure["Service"], "Images": "", "Changed": changed}
+
+
+def run_compose_history(context: ComposeContext, flags: Flags, names: list[str]) -> None:
+    rows: list[Json] = []
     for change in reversed(context.api.list_changes(context.project_name())):
-        head = [str(change["Number"]), format_age(change["Time"]), change["Command"]]
-        if found := {k: v for k, v in group_by_service(change).items() if not names or k in names}:
-            images = ", ".join(map(_describe_image, found.values()))
-            changed = "; ".join(one.get("Differences", "") for one in found.values())
-            rows.append([*head, ", ".join(found), images, changed])
-        for one in change.get("Failed") or ():
-            if not names or one["Service"] in names:
-                reason = " ".join(one["Reason"].split())[:120]
-                rows.append([*head, one["Service"], "", f"FAILED ({reason}) {one['Differences']}"])
-    context.cli.out(align(rows))
+        rows += _list_rows(change, names)
+    listing = Listing("*formatter.changeContext", _COLUMNS, tuple(_COLUMNS))
+    context.cli.out(listing.text(rows, flags.text("format")))
 
 
 def run_compose_rollback(context: ComposeContext, flags: Flags, names: list[str]) -> int:
@@ -46,6 +65,6 @@ def run_compose_rollback(context: ComposeContext, flags: Flags, names: list[str]
     return 0
 
 
-HISTORY = Verb(run_compose_history, "[SERVICE...]")
+HISTORY = Verb(run_compose_history, flags=(LIST_FORMAT,))
 _WITH_DATA = Flag("--with-data", "Also return the services' and their dependencies' data")
 ROLLBACK = Verb(run_compose_rollback, flags=(_WITH_DATA,))

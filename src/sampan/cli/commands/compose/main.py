@@ -147,10 +147,15 @@ def run_compose(context: Context, _flags: Flags, words: list[str]) -> int:
 
 
 def _format_help() -> str:
+    from sampan.cli.commands.help.lessons import list_lessons
     from sampan.cli.usage import format_commands, format_flags, format_help, format_more
 
     verbs = format_commands(((name, summary) for name, (_, summary) in VERBS.items()), least=0)
-    sections = ("Options", format_flags(GLOBAL_FLAGS)), ("Commands", verbs)
+    sections = (
+        ("Options", format_flags(GLOBAL_FLAGS)),
+        ("Commands", verbs),
+        *list_lessons("compose"),
+    )
     page = format_help(f"compose {COMPOSE.usage}", COMPOSE.description, *sections)
     return page + format_more("compose ")
 
@@ -177,10 +182,11 @@ def _dispatch(context: Context, given: Flags, rest: list[str]) -> int:
     if flags.on(DRY_RUN.name):
         given.store(DRY_RUN, "true")
     if flags.on("help"):
+        from sampan.cli.commands.help.lessons import list_lessons
         from sampan.cli.usage import format_flags, format_help
 
-        options = ("Options", format_flags(verb.flags))
-        context.out(format_help(f"compose {name} {verb.usage}", VERBS[name][1], options))
+        sections = ("Options", format_flags(verb.flags)), *list_lessons(f"compose {name}")
+        context.out(format_help(f"compose {name} {verb.usage}", VERBS[name][1], *sections))
         return 0
     if complaint := verb.count_complaint(len(arguments)):
         raise FlagError(complaint)

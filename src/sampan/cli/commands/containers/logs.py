@@ -30,7 +30,8 @@ def _read_time_flag(flags: Flags, name: str) -> str:
     try:
         return parse_time_flag(flags.text(name))
     except InvalidArgument as error:
-        raise InvalidArgument(f'invalid value for "{name}": {error.message}') from error
+        message = f'invalid value for "{name}": {error.message}'
+        raise InvalidArgument(message, hint=error.hint) from error
 
 
 LOGS = Command(

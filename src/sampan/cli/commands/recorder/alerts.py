@@ -5,7 +5,7 @@ import sys
 from sampan.cli.command import Command, Exit
 from sampan.cli.commands.recorder.status import ask_recorder
 from sampan.cli.context import Context
-from sampan.cli.output import Columns, Listing
+from sampan.cli.output import LIST_FORMAT, Columns, Listing
 from sampan.lib.text.flags import Flag, Flags
 from sampan.wire.recorder.wording import MAIL_FORM
 
@@ -76,7 +76,7 @@ LS = Command(
     run_ls,
     "[OPTIONS]",
     flags=(
-        Flag("--format string", "Format output: table, json, or a Go template"),
+        LIST_FORMAT,
         Flag("-q, --quiet", "Only display ids"),
     ),
 )

@@ -44,9 +44,12 @@ def paint(text: str, colour: str) -> str:
 
 
 def print_document(context: Context, flags: Flags, document: dict[str, Any]) -> bool:
-    if text := flags.text("format"):
-        context.say(render_document(document, "{{json .}}" if text == "json" else text))
-    return bool(text)
+    """Print the document as --format says; return False if the usual text is wanted instead."""
+    text = flags.text("format")
+    if text in {"", "table"}:
+        return False
+    context.say(render_document(document, "{{json .}}" if text == "json" else text))
+    return True
 
 
 def _tell(fact: dict[str, Any], context: str = "") -> str:
@@ -181,7 +184,7 @@ WHY = Command(
     "[OPTIONS] NAME [NAME...]",
     flags=(
         _FORMAT,
-        Flag("--since string", "Tell all facts since a timestamp or a duration ago (12h)"),
-        Flag("--until string", "Tell only the facts before a timestamp or a duration ago"),
+        Flag("--since string", "Tell all facts since a time: 12h, yesterday, 26 Dec 20:12"),
+        Flag("--until string", "Tell only the facts before such a time"),
     ),
 )

@@ -6,7 +6,7 @@ from sampan.cli.bcrypt import hash_password
 from sampan.cli.command import Command, Exit
 from sampan.cli.context import Context
 from sampan.cli.hints import Any
-from sampan.cli.output import Listing
+from sampan.cli.output import LIST_FORMAT, Listing
 from sampan.lib import features
 from sampan.lib.domain_names import USER_NAME, tidy_login
 from sampan.lib.labels import DOMAIN_LOGIN
@@ -46,7 +46,10 @@ def run_domains(context: Context, flags: Flags, _arguments: list[str]) -> None:
     context.client.require(features.DOMAINS, "domains")
     listing = Listing("*formatter.domainContext", _COLUMNS, tuple(_COLUMNS))
     rows = context.client.get("/sampan/domains")
-    context.out(listing.text(rows, flags.text("format")))
+    if flags.on("quiet"):
+        context.out(listing.text([row for row in rows if row["Name"]], "{{.Name}}"))
+    else:
+        context.out(listing.text(rows, flags.text("format")))
     if rows and rows[0].get("Notice"):
         context.err(f"Note: {rows[0]['Notice']}.\n")
 
@@ -84,7 +87,7 @@ def run_release(context: Context, _flags: Flags, paths: list[str]) -> None:
 DOMAINS = Command(
     run_domains,
     "[OPTIONS]",
-    flags=(Flag("--format string", "Format output: table, json, or a Go template"),),
+    flags=(LIST_FORMAT, Flag("-q, --quiet", "Only display names")),
 )
 PASSWORD = Command(
     run_password,

@@ -4,7 +4,7 @@ from sampan.cli.command import Command, Exit
 from sampan.cli.context import Context
 from sampan.cli.each import for_each
 from sampan.cli.hints import Any
-from sampan.cli.output import Listing
+from sampan.cli.output import LIST_FORMAT, Listing
 from sampan.client.exchange import quote
 from sampan.lib.features import RESTRICTED_SOCKETS
 from sampan.lib.text.flags import Flag, Flags
@@ -50,7 +50,7 @@ LS = Command(
     run_ls,
     "[OPTIONS]",
     flags=(
-        Flag("--format string", "Format output: table, json, or a Go template"),
+        LIST_FORMAT,
         Flag("-q, --quiet", "Only display names"),
     ),
 )

@@ -6,12 +6,18 @@ from sampan.cli.archive import open_input, pieces, save_body
 from sampan.cli.command import Command, Exit
 from sampan.cli.context import Context
 from sampan.cli.hints import Any, Iterator
-from sampan.cli.human import format_age, parse_seconds
-from sampan.cli.output import align
+from sampan.cli.human import format_date, parse_seconds
+from sampan.cli.output import LIST_FORMAT, Columns, Listing
 from sampan.cli.progress import show_progress
 from sampan.client.exchange import quote
 from sampan.lib.text.flags import Flag, Flags
 from sampan.lib.units import human_size
+
+_SNAPSHOTS: Columns = {
+    "Name": ("SNAPSHOT", lambda row: row["Name"]),
+    "CreatedAt": ("CREATED", lambda row: format_date(parse_seconds(row["CreatedAt"]))),
+    "Size": ("SIZE", lambda row: human_size(row["Size"])),
+}
 
 
 def _make_query(flags: Flags, **values: str) -> list[tuple[str, str]]:
@@ -40,17 +46,17 @@ def _copy(context: Context, volume: str, verb: str, query: list[tuple[str, str]]
 def run_snapshot(context: Context, flags: Flags, words: list[str]) -> int:
     volume, name = (*words, "")[:2]
     path = f"/volumes/{quote(volume)}/snapshots"
+    if flags.given("format") and not flags.on("list"):
+        raise Exit(1, "--format needs --list")
     if flags.on("rm"):
         if not name or flags.on("list"):
             raise Exit(1, "--rm takes a volume and the name of a snapshot, and no --list")
         context.client.post(f"{path}/remove", [("snapshot", name)])
         context.say(name)
     elif flags.on("list"):
-        rows = [
-            [one["Name"], format_age(parse_seconds(one["CreatedAt"])), human_size(one["Size"])]
-            for one in context.client.post(f"{path}/list", [("all", "1")])
-        ]
-        context.out(align([["SNAPSHOT", "CREATED", "SIZE"], *rows]))
+        snapshots = context.client.post(f"{path}/list", [("all", "1")])
+        listing = Listing("*formatter.snapshotContext", _SNAPSHOTS, tuple(_SNAPSHOTS))
+        context.out(listing.text(snapshots, flags.text("format")))
     else:
         return _copy(context, volume, "snapshots/create", _make_query(flags, snapshot=name))
     return 0
@@ -90,6 +96,7 @@ SNAPSHOT = Command(
     run_snapshot,
     "[OPTIONS] VOLUME [SNAPSHOT]",
     flags=(
+        LIST_FORMAT,
         Flag("-l, --list", "List the volume's snapshots"),
         _PAUSE,
         Flag("--rm", "Delete the snapshot"),

@@ -3,8 +3,8 @@
 from sampan.cli.command import Command, Exit
 from sampan.cli.context import Context
 from sampan.cli.hints import Any
-from sampan.cli.human import format_age, parse_seconds
-from sampan.cli.output import Listing
+from sampan.cli.human import format_age, format_date, parse_seconds
+from sampan.cli.output import LIST_FORMAT, Listing
 from sampan.errors import SampanError
 from sampan.lib.features import TRASH_REPLACE
 from sampan.lib.text.flags import Flag, Flags
@@ -50,10 +50,13 @@ def run_trash_ls(context: Context, flags: Flags, _arguments: list[str]) -> None:
         "Type": ("TYPE", lambda item: item["Type"]),
         "Name": ("NAME", lambda item: item["Name"]),
         "Removed": ("REMOVED", lambda item: format_age(parse_seconds(item["Removed"]))),
+        "RemovedAt": ("REMOVED", lambda item: format_date(parse_seconds(item["Removed"]))),
         "Size": ("SIZE", lambda item: human_size(item["Size"], digits=3)),
     }
     format_text = "{{.ID}}" if flags.on("quiet") else flags.text("format")
-    listing = Listing("*formatter.trashContext", columns, tuple(columns))
+    listing = Listing(
+        "*formatter.trashContext", columns, ("ID", "Type", "Name", "RemovedAt", "Size")
+    )
     context.out(listing.text(ask_engine(context, "/trash")["Items"], format_text))
 
 
@@ -69,7 +72,7 @@ LS = Command(
     run_trash_ls,
     "[OPTIONS]",
     flags=(
-        Flag("--format string", "Format output: table, json, or a Go template"),
+        LIST_FORMAT,
         Flag("-q, --quiet", "Only display ids"),
     ),
 )

@@ -1,0 +1,71 @@
+"""The sections of a help page that teach: a command's labels and its examples."""
+
+import textwrap
+from collections.abc import Iterable, Mapping
+
+from sampan.cli.commands.help import label_texts as texts
+from sampan.cli.commands.help.examples import read_examples
+from sampan.lib.labels import KNOWN, PREFIX
+from sampan.lib.text.optionlines import WIDTH
+
+_INDENT = " " * 8
+_DUMP = ("backup.dump",)
+_OF_CONTAINERS = ("domain", "update", "backup.dump", "health-on-failure", "socket")
+_OF_SERVICES = [name for name in texts.SWARM if name not in {"on-update", "send-volumes"}]
+
+# The labels that steer a command, or that give it something to work on.
+LABELS: Mapping[str, Iterable[str]] = {
+    "alerts": ("alerts", "domain.check"),
+    "alerts add": ("alerts", "domain.check"),
+    "backup": texts.BACKUPS,
+    "backup test": ("backup.test", *_DUMP),
+    "compose rollback": ("update.snapshot",),
+    "compose up": texts.REPLACEMENTS,
+    "config update": ("on-update",),
+    "create": _OF_CONTAINERS,
+    "domains": texts.DOMAINS,
+    "domains password": ("domain.login",),
+    "domains release": ("domain.login",),
+    "job create": ("alerts",),
+    "restore": _DUMP,
+    "run": _OF_CONTAINERS,
+    "secret update": ("on-update",),
+    "service create": _OF_SERVICES,
+    "service rebalance": ("rebalance",),
+    "service update": _OF_SERVICES,
+    "socket": ("socket",),
+    "socket create": ("socket",),
+    "status": ("alerts", "domain.check"),
+    "trash": ("trash",),
+    "trash ls": ("trash",),
+    "trash restore": ("trash",),
+    "undo": ("trash",),
+    "updates": texts.AUTOMATIC_UPDATES,
+    "updates hook": texts.AUTOMATIC_UPDATES,
+    "updates rollback": ("update", "update.snapshot"),
+    "volume send": ("send-volumes",),
+    "why": ("domain.check", "trash"),
+}
+
+
+def _format_label(name: str) -> str:
+    """Return a label with an example's value, and below it its meaning, values and default."""
+    text = texts.TEXTS[name]
+    known = KNOWN[PREFIX + name]
+    values = ", ".join(filter(None, [*known.words, known.form]))
+    explanation = f"{text.meaning} Values: {values}"
+    explanation += f" (default {text.default})." if text.default else "."
+    lines = textwrap.wrap(explanation, WIDTH - len(_INDENT), break_on_hyphens=False)
+    return "\n".join([f"  {PREFIX}{name}={text.example}", *(_INDENT + line for line in lines)])
+
+
+def list_lessons(words: str) -> list[tuple[str, str]]:
+    """Return title and lines of the sections for a command; the lines are "" where it has none."""
+    labels = "\n".join(map(_format_label, LABELS.get(words, ())))
+    examples = "\n".join(f"  {line}" for line in read_examples().get(words, ()))
+    return [("Labels", labels), ("Examples", examples)]
+
+
+def format_lessons(words: str) -> str:
+    """Return the sections as the end of a page that the daemon or the hub has printed."""
+    return "".join(f"\n{title}:\n{lines}\n" for title, lines in list_lessons(words) if lines)

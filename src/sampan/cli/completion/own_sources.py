@@ -1,0 +1,103 @@
+"""Candidates for what Docker lacks: backups, jobs, receivers, sockets, problems and the trash."""
+
+import signal
+from types import FrameType
+
+from sampan.cli.context import Context
+from sampan.cli.hints import Any, Callable
+from sampan.cli.human import format_date, parse_seconds
+from sampan.errors import Unavailable
+
+Candidates = list[tuple[str, str]]  # (word, description)
+
+REPOSITORY_WAIT_S = 5  # a shell takes no keys meanwhile
+_PROJECT = "com.docker.compose.project"
+_DUMP = "--dump "  # begins the name of a dump's row
+
+
+def _give_up(_number: int, _frame: FrameType | None) -> None:
+    raise Unavailable("the repository doesn't answer")
+
+
+def _ask_repository(context: Context, kind: str) -> Any:
+    """Return the listing of a job that reads the engine's own repository; None if it fails."""
+    former = signal.signal(signal.SIGALRM, _give_up)
+    timer = signal.setitimer(signal.ITIMER_REAL, REPOSITORY_WAIT_S)
+    try:
+        answer = context.client.post_raw(f"/backups/{kind}", body={"settings": {}})
+        messages = list(context.client.objects(answer))
+    finally:
+        signal.setitimer(signal.ITIMER_REAL, *timer)
+        signal.signal(signal.SIGALRM, former)
+    return next((message["listing"] for message in messages if "listing" in message), None)
+
+
+def _list_backups(context: Context) -> Candidates:
+    report = _ask_repository(context, "list")
+    rows = report["Backups"] if report else []
+    backups = [(row["ID"], format_date(parse_seconds(row["Created"]))) for row in rows]
+    return [("latest", ""), *backups] if backups else []
+
+
+def _list_dumps(context: Context) -> Candidates:
+    names = [row["Name"] for row in _ask_repository(context, "files") or ()]
+    return [(name.removeprefix(_DUMP), "") for name in names if name.startswith(_DUMP)]
+
+
+def _list_saved_projects(context: Context) -> Candidates:
+    names: set[str] = set()
+    for row in _ask_repository(context, "files") or ():
+        names.update(row.get("Projects", ()))
+    return [(name, "project") for name in names]
+
+
+def _list_projects(context: Context) -> Candidates:
+    containers = context.client.get("/containers/json", [("all", "1")])
+    names = {(container.get("Labels") or {}).get(_PROJECT) for container in containers}
+    return [(name, "project") for name in names if name]
+
+
+def _list_jobs(context: Context) -> Candidates:
+    from sampan.client.jobs import call_jobs
+    from sampan.rpc.jobs import JobFilter, JobList
+
+    jobs = call_jobs(context.client, "List", JobFilter(), JobList).jobs
+    return [(job.name, job.state) for job in jobs]
+
+
+def _list_problems(context: Context) -> Candidates:
+    """Return the subjects of problems. A shell would take "the backup" for two words."""
+    problems = context.client.get("/sampan/status")["Problems"]
+    return [(row["Subject"], "problem") for row in problems if " " not in row["Subject"]]
+
+
+def _list_receivers(context: Context) -> Candidates:
+    return [(row["Id"], row["Address"]) for row in context.client.get("/sampan/alerts")]
+
+
+def _list_sockets(context: Context) -> Candidates:
+    return [(row["Name"], row["Level"]) for row in context.client.get("/sampan/sockets")]
+
+
+def _list_levels(_context: Context) -> Candidates:
+    from sampan.lib.labels import SOCKET_LEVELS
+
+    return [(level, "") for level in SOCKET_LEVELS]
+
+
+def _list_trash(context: Context) -> Candidates:
+    return [(item["Name"], item["Type"]) for item in context.client.get("/trash")["Items"]]
+
+
+OWN_SOURCES: dict[str, Callable[[Context], Candidates]] = {
+    "backup": _list_backups,
+    "dump": _list_dumps,
+    "job": _list_jobs,
+    "level": _list_levels,
+    "problem": _list_problems,
+    "project": _list_projects,
+    "receiver": _list_receivers,
+    "saved-project": _list_saved_projects,
+    "socket": _list_sockets,
+    "trash": _list_trash,
+}
