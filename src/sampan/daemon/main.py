@@ -69,8 +69,7 @@ def entry(arguments: list[str] | None = None) -> int:
         sys.stderr.write(f"{error.message}\n")
         return EXIT_USAGE
     except SampanError as error:
-        sys.stderr.write(f"{error.message}\n")
-        return EXIT_FAILURE
+        return _refuse(error)
     if config.validate:
         return _validate(config)
     if config.rootless == (os.geteuid() == 0):
@@ -95,6 +94,14 @@ def entry(arguments: list[str] | None = None) -> int:
     return EXIT_FAILURE
 
 
+def _refuse(error: SampanError) -> int:
+    """Print why the settings can't be used, and return the exit status."""
+    sys.stderr.write(f"{error.message}\n")
+    if error.hint:
+        sys.stderr.write(f"Hint: {error.hint}\n")
+    return EXIT_FAILURE
+
+
 def _validate(config: DaemonConfig) -> int:
     """Check the configuration against the machine, claiming nothing; return the exit status."""
     from sampan.daemon.mechanisms import find_runtimes  # most of the engine
@@ -107,8 +114,7 @@ def _validate(config: DaemonConfig) -> int:
         find_runtimes(config)
         subids.check(config.userns_remap)
     except SampanError as error:
-        sys.stderr.write(f"{error.message}\n")
-        return EXIT_FAILURE
+        return _refuse(error)
     sys.stdout.write("configuration OK\n")
     return 0
 
