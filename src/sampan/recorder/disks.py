@@ -30,6 +30,7 @@ _LOW_BYTES = 10 << 30  # or a tenth of a smaller disk
 _FEW_INODES = 0.02
 _MARGIN = 1.25  # of free space that ends a problem
 _ANSWER_S = 0.7
+_NOT_OURS = (FileNotFoundError, NotADirectoryError, PermissionError)  # gone, or closed to us
 _WITHOUT_DATA = frozenset({"devtmpfs", "proc", "sysfs", "cgroup", "cgroup2", "efivarfs"})
 
 
@@ -62,9 +63,9 @@ def measure_disk(path: Path | str) -> DiskSpace:
 
 
 def _find_place(source: str) -> _Place:
-    """Return the mount of a folder or file that can be written to. Blocks."""
+    """Return the mount of a folder or file that can be written to. Raises OSError. Blocks."""
     path = Path(source)
-    with suppress(OSError):  # it is gone, or closed to this engine
+    with suppress(*_NOT_OURS):
         disk = os.statvfs(path)
         if disk.f_blocks and not disk.f_flag & os.ST_RDONLY and (path.is_dir() or path.is_file()):
             mount = find_mount(path)
@@ -133,7 +134,7 @@ class DiskWatch(ContainerVerb, kw_only=True):
             self._places[source] = await self.workers.run_within(
                 _ANSWER_S, _find_place, source, key=f"mount of {source}"
             )
-        except TimeoutError:
+        except OSError:  # TimeoutError too
             if place is None:  # else the measurement of its mount says so
                 self._silent_s.setdefault(source, time.monotonic())
         else:
@@ -157,11 +158,21 @@ class DiskWatch(ContainerVerb, kw_only=True):
             space = await self.workers.run_within(
                 _ANSWER_S, measure_disk, path, key=f"space of {path}"
             )
+        except _NOT_OURS:  # it was unmounted, and its folder removed
+            self._forget(path)
+            return None
         except OSError:  # TimeoutError too
             self._silent_s.setdefault(path, time.monotonic())
             return None
         self._silent_s.pop(path, None)
         return space
+
+    def _forget(self, point: str) -> None:
+        """Let the next look find out anew where the sources on this mount lie."""
+        self._silent_s.pop(point, None)
+        for source, place in list(self._places.items()):
+            if place.point == point:
+                del self._places[source]
 
     def _judge(self, subject: str) -> ProblemFinding | None:
         path, space = self._disks[subject]

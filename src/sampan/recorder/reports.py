@@ -6,9 +6,10 @@ import logging
 import math
 import re
 import time
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from functools import partial
+from itertools import chain
 
 from msgspec.structs import replace
 
@@ -63,18 +64,11 @@ async def report_status(recorder: Recorder, coverage: BackupCoverage) -> EngineS
             if facts.is_update_owed(one, members[one.Subject]) and not is_open:
                 told = f"{format_span(time.time() - one.Time)} ago it {one.What}"
                 advice.append(Advice(f"{one.Subject} is at its old version: {told}", one.Command))
-    backups = None
-    with suppress(TimeoutError, Unavailable):
-        async with asyncio.timeout(_ANSWER_S):
-            backups = await coverage.describe()
+    backups, others = await asyncio.gather(
+        _describe_backups(coverage), asyncio.gather(*map(_ask, recorder.events.advisers))
+    )
     unsaved = [one.name for one in backups.unsaved if not one.is_excluded] if backups else []
-    advice += [*_advise_on_backups(backups), *await _advise_on_alerts(recorder)]
-    for adviser in recorder.events.advisers:
-        try:
-            async with asyncio.timeout(_ANSWER_S):
-                advice += await adviser()
-        except Exception:  # the problems must be told all the same
-            log.exception("no advice")
+    advice += [*_advise_on_backups(backups), *await _advise_on_alerts(recorder), *chain(*others)]
     return EngineStatus(
         Problems=sorted(problems, key=lambda one: one.Since),
         Advice=advice,
@@ -88,6 +82,24 @@ async def report_status(recorder: Recorder, coverage: BackupCoverage) -> EngineS
         IsBackupKnown=bool(backups and backups.is_known),
         Machine=await recorder.workers.run(describe_machine, recorder.disks.describe()),
     )
+
+
+async def _describe_backups(coverage: BackupCoverage) -> BackupStatus | None:
+    with suppress(TimeoutError, Unavailable):
+        async with asyncio.timeout(_ANSWER_S):
+            return await coverage.describe()
+    return None
+
+
+async def _ask(adviser: Callable[[], Awaitable[Sequence[Advice]]]) -> Sequence[Advice]:
+    try:
+        async with asyncio.timeout(_ANSWER_S):
+            return await adviser()
+    except TimeoutError:
+        log.warning("no advice in time")
+    except Exception:  # the problems must be told all the same
+        log.exception("no advice")
+    return []
 
 
 def _read_recent(stories: Stories) -> tuple[list[RecordedFact], list[RecordedFact]]:

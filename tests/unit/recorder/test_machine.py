@@ -1,13 +1,20 @@
 """The machine's own problems: its memory, its reboots, and a disk that doesn't answer."""
 
 import asyncio
+import errno
+import os
 import threading
+import time
+from contextlib import asynccontextmanager
+from types import SimpleNamespace
 
 import pytest
 
+from sampan.engine.containers.record import MountPoint, RunState
 from sampan.recorder import disks, machine
 from sampan.recorder.delivery import AlertReceiver
 from sampan.recorder.machine import MemorySpace
+from unit.engine.containers.samples import container
 from unit.recorder.recorders import list_titles, open_recorder
 
 GB = 1 << 30
@@ -70,3 +77,54 @@ async def test_a_full_disk_that_falls_silent_is_not_resolved(shared, monkeypatch
         await refresh_until(recorder, 2)
         answered.set()
     assert list_titles(recorder) == ["the disk was nearly full", "the disk stopped answering"]
+
+
+@asynccontextmanager
+async def watching_second_disk(shared, monkeypatch, folder, calm):
+    """Yield a recorder that has measured a container's disk at `folder`."""
+    media = MountPoint(type="bind", destination="/media", source=str(folder), rw=True)
+    await shared["registry"].add(container(state=RunState(started_ns=1), mounts=(media,)))
+    folder.mkdir()
+
+    def find_mount(path):
+        return SimpleNamespace(point=str(path), device=str(path), fstype="ext4")
+
+    monkeypatch.setattr(disks, "find_mount", find_mount)
+    monkeypatch.setattr(disks.DiskSpace, "is_low", lambda *_: False)
+    async with open_recorder(shared, calm=calm) as recorder:
+        await recorder.alerts.add(AlertReceiver("http://127.0.0.1:1/"))
+        while len(recorder.disks.describe()) < 2:
+            await recorder.refresh()
+        yield recorder
+
+
+async def refresh_for(recorder, span_s):
+    end_s = time.monotonic() + span_s
+    while time.monotonic() < end_s:
+        await recorder.refresh()
+        await asyncio.sleep(0.05)
+
+
+async def test_a_disk_that_answers_only_with_errors_is_not_resolved(shared, monkeypatch, tmp_path):
+    folder = tmp_path / "media"
+    statvfs = os.statvfs
+
+    def fail_on_media(path):
+        if str(path) == str(folder):
+            raise OSError(errno.ESTALE, "Stale file handle")
+        return statvfs(path)
+
+    async with watching_second_disk(shared, monkeypatch, folder, "1s") as recorder:
+        monkeypatch.setattr(os, "statvfs", fail_on_media)
+        await refresh_for(recorder, 1.2)  # after which its mount is looked for again
+        await refresh_until(recorder, 1)
+    assert list_titles(recorder) == [f"disk {folder} stopped answering"]
+
+
+async def test_a_disk_that_was_taken_away_with_its_folder_is_no_problem(
+    shared, monkeypatch, tmp_path
+):
+    async with watching_second_disk(shared, monkeypatch, tmp_path / "media", "2s") as recorder:
+        (tmp_path / "media").rmdir()
+        await refresh_for(recorder, 1.1)
+    assert list_titles(recorder) == []

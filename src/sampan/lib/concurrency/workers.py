@@ -159,13 +159,22 @@ class Workers:
         thread = Thread(target=_fulfil, args=(outcome, call), name="limited", daemon=True)
         outcome.set_running_or_notify_cancel()
         thread.start()
+        limit = asyncio.timeout(limit_s)
         try:
-            async with asyncio.timeout(limit_s):
+            async with limit:
                 return await asyncio.wrap_future(outcome)
         except TimeoutError:
             if key and not outcome.done():
-                self._abandoned[key] = thread
+                self._abandon(key, thread)
             raise
+        except asyncio.CancelledError:  # a caller with less patience may ask again and again, too
+            if key and (end_s := limit.when()) is not None:
+                asyncio.get_running_loop().call_at(end_s, self._abandon, key, thread)
+            raise
+
+    def _abandon(self, key: str, thread: Thread) -> None:
+        if thread.is_alive():
+            self._abandoned[key] = thread
 
     def _add_thread(self) -> None:
         name = f"{self._name}_{len(self._threads)}"

@@ -1,3 +1,4 @@
+import asyncio
 import threading
 
 import pytest
@@ -29,3 +30,17 @@ async def test_a_call_that_hangs_is_given_up_and_costs_one_thread():
 async def test_the_error_of_a_limited_call_is_the_callers():
     with pytest.raises(ValueError, match="literal"):
         await Workers().run_within(20, int, "x")
+
+
+async def test_a_call_that_hangs_is_given_up_also_if_its_caller_has_left_before():
+    workers = Workers()
+    answered = threading.Event()
+    call = asyncio.create_task(workers.run_within(0.05, answered.wait, key="/mnt/nas"))
+    await asyncio.sleep(0)
+    call.cancel()
+    await asyncio.sleep(0.1)
+    try:
+        with pytest.raises(TimeoutError, match="still doesn't answer"):
+            await workers.run_within(0.05, answered.wait, key="/mnt/nas")
+    finally:
+        answered.set()
