@@ -17,7 +17,9 @@ from sampan.wire.recorder.records import RecordedFact, RunLine
 from sampan.wire.recorder.subjects import SubjectContainer
 from sampan.wire.stdcopy import Demultiplexer
 
-_SHOWN_LINES, _SEARCHED_LINES = 200, 5000  # of all replicas together
+_SHOWN_LINES = 200  # of all replicas together
+_MORE_LINES = 2000  # at the reader's request
+_SEARCHED_LINES = 5000
 _MOST_REPLICAS = 8
 _STREAMS = {"stdout": 1, "stderr": 1, "timestamps": 1}
 _SHOWN_SIGNS, _READ_BYTES = 2000, 1 << 16  # of a line
@@ -44,6 +46,7 @@ class ShownLog(Struct, frozen=True):
     end: RecordedFact | None
     lines: list[ShownLine]
     notes: list[str]
+    has_more: bool = False  # which a page can show
 
 
 async def read_logs(
@@ -51,10 +54,13 @@ async def read_logs(
     containers: Sequence[SubjectContainer],
     ends: Sequence[RecordedFact],
     words: str,
+    *,
+    is_long: bool = False,
 ) -> list[ShownLog]:
     """Return the last lines that contain `words`: the containers', then each ended run's."""
     sought = re.compile(f"({re.escape(words)})", re.IGNORECASE) if words else None
-    logs = [await _read_present(engine, containers, sought)] if containers else []
+    most = _MORE_LINES if is_long else _SHOWN_LINES
+    logs = [await _read_present(engine, containers, sought, most)] if containers else []
     seen = {(line.time_s, line.parts) for log in logs for line in log.lines}
     for end in ends:  # one by one: over ssh each connection more is a login
         path = "/sampan/history/log"
@@ -62,27 +68,30 @@ async def read_logs(
         if isinstance(kept, SampanError):
             logs.append(ShownLog(end, [], [kept.message]))
             continue
-        lines = _select((f"{one.Time} {one.Text}" for one in kept), "", sought)
+        lines = _select((f"{one.Time} {one.Text}" for one in kept), "", sought, most)
         lines = [line for line in lines if (line.time_s, line.parts) not in seen]
         logs += [ShownLog(end, lines, [])] if lines or not logs else []
-        if sum(len(log.lines) for log in logs) > 2 * _SHOWN_LINES:
+        if sum(len(log.lines) for log in logs) > 2 * most:
             logs[-1].notes.append("Earlier runs weren't searched: there are too many matches.")
             break
     return logs
 
 
 async def _read_present(
-    engine: EngineReader, containers: Sequence[SubjectContainer], sought: re.Pattern[str] | None
+    engine: EngineReader,
+    containers: Sequence[SubjectContainer],
+    sought: re.Pattern[str] | None,
+    most: int,
 ) -> ShownLog:
     some = containers[:_MOST_REPLICAS]
-    tail = _SEARCHED_LINES // len(some) if sought else _SHOWN_LINES
+    tail = _SEARCHED_LINES // len(some) if sought else most
     notes = [f"The search read {tail:,} lines back, and those kept of ended runs."] * bool(sought)
     if len(some) < len(containers):
         notes.append(f"These are the lines of {len(some)} of its {len(containers)} containers.")
 
     async def read(one: SubjectContainer) -> list[ShownLine]:
         def parse(response: Response) -> list[ShownLine]:
-            return _select(_split(response), one.Name if some[1:] else "", sought)
+            return _select(_split(response), one.Name if some[1:] else "", sought, most)
 
         try:
             return await engine.fetch(f"/containers/{one.Id}/logs", parse, **_STREAMS, tail=tail)
@@ -91,8 +100,10 @@ async def _read_present(
             return []
 
     lines = sorted(chain(*await asyncio.gather(*map(read, some))), key=lambda line: line.time_s)
-    notes += [f"Only the last {_SHOWN_LINES} lines are shown."] * (len(lines) >= _SHOWN_LINES)
-    return ShownLog(None, lines[-_SHOWN_LINES:], notes)
+    is_cut = len(lines) >= most
+    if is_cut:
+        notes.append(f"Only the last {most:,} lines are shown.")
+    return ShownLog(None, lines[-most:], notes, has_more=is_cut and most < _MORE_LINES)
 
 
 def _split(response: Response) -> Iterator[str]:
@@ -107,13 +118,13 @@ def _split(response: Response) -> Iterator[str]:
     yield from (rest.decode(errors="replace") for rest in rests.values() if rest)
 
 
-def _select(lines: Iterable[str], name: str, sought: re.Pattern[str] | None) -> list[ShownLine]:
+def _select(
+    lines: Iterable[str], name: str, sought: re.Pattern[str] | None, most: int
+) -> list[ShownLine]:
     """Return the last matching lines, which begin with their times, as plain text."""
     split = (_UNSEEN.sub("", line).partition(" ") for line in lines)
     shown = []
-    for stamp, _, text in deque(
-        (x for x in split if not sought or sought.search(x[2])), _SHOWN_LINES
-    ):
+    for stamp, _, text in deque((x for x in split if not sought or sought.search(x[2])), most):
         match = sought.search(text) if sought else None
         first = max(0, match.end() - _SHOWN_SIGNS) if match else 0  # a long line keeps its match
         end = first + _SHOWN_SIGNS

@@ -33,6 +33,7 @@ class _Backups(Struct, frozen=True):
     runs: list[BackupRun]
     unsaved: list[_Unsaved]
     is_known: bool = True
+    repository: str = ""
 
 
 async def show_safety(engine: EngineReader, _query: Mapping[str, str]) -> dict[str, object]:

@@ -43,7 +43,7 @@ async def show_service(engine: EngineReader, query: Mapping[str, str]) -> dict[s
         attempt(
             engine.read(_LOAD, LoadReport, name=name, since=since, until=until_s, points=points)
         ),
-        read_logs(engine, [] if chosen else members, read, words),
+        read_logs(engine, [] if chosen else members, read, words, is_long="lines" in query),
     )
     return {
         "story": story,

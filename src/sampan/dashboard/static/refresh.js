@@ -5,15 +5,20 @@ let isFetching = false, deferred = 0;
 
 function isInUse() {
   const { activeElement } = document;
-  return !getSelection().isCollapsed || (activeElement.matches("input") && activeElement.value !== activeElement.defaultValue);
+  if (!getSelection().isCollapsed || activeElement.matches("select")) return true;
+  return activeElement.matches("input") && activeElement.value !== activeElement.defaultValue;
 }
 
 function replacePage(page) {
-  const stops = () => [...document.querySelectorAll("a, button, input, summary")];
+  const stops = () => [...document.querySelectorAll("a, button, input, select, summary, [tabindex]")];
   const focused = stops().indexOf(document.activeElement);
   for (const { id } of document.querySelectorAll("details[open]")) page.getElementById(id)?.setAttribute("open", "");
+  // A log that the reader has scrolled back stays as it is; its end is at 0.
+  const logs = document.querySelector("#logs:has(.roll)"), offset = logs?.querySelector(".roll").scrollTop;
+  if (offset) page.getElementById("logs")?.replaceWith(logs);
+  addCopyButtons(page.querySelector("main"));
   for (const part of ["main", "footer"]) document.querySelector(part).replaceWith(page.querySelector(part));
-  addCopyButtons(document.querySelector("main"));
+  if (offset) logs.querySelector(".roll").scrollTop = offset;
   stops()[focused]?.focus({ preventScroll: true });
   document.title = page.title;
 }
