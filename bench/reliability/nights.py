@@ -21,7 +21,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from bench.reliability.outcome import Outcome, check_log, eventually
-from integration.harness import BUSYBOX, Engine
+from integration.harness import BUSYBOX, PATIENCE, Engine
 from integration.recorder.inbox import Inbox
 from integration.small_disk import MIB, SmallDisk
 from integration.updates.test_automatic import Releasing
@@ -108,6 +108,13 @@ class Night:
 
     def why(self, subject):
         return self.sampan("why", subject, check=False).stdout.partition("\n")[0]
+
+    def await_update(self, name):
+        """Wait for an automatic update, which takes turns with those of the other owners."""
+        deadline = time.monotonic() + (60 + self.calm_s) * PATIENCE
+        while not re.search("was updated .* by an automatic update", story := self.why(name)):
+            assert time.monotonic() < deadline, story
+            time.sleep(self.calm_s / 100)
 
     def suffer(self, fault, name):
         """Inject a fault, and check its alert, its story, and the message that ends it."""
@@ -253,7 +260,7 @@ def broken_automatic_update(night, name):
 def hungry_automatic_update(night, name):
     night.follow(name, *LIMITED)
     night.release(name, "1.1.0", f"until [ -e /tmp/go ]; do sleep 0.2; done; exec {HOG}")
-    assert eventually(lambda: "was updated" in night.why(name), 60), night.why(name)
+    night.await_update(name)
     night.docker("exec", name, "touch", "/tmp/go", check=False)
     yield name, r"memory limit of 16 MB; .* earlier .* 1.0.0 to 1.1.0 by an automatic update"
     yield night.docker("rm", "-f", name)
@@ -265,9 +272,9 @@ def broken_migration(night, name):
     night.sampan("compose", "-p", name, "-f", file, "up", "-d")
     night.release(name, "1.1.0", "echo no such column; exit 8")
     yield f"{name}/web", r"failed to update from 1.0.0 to 1.1.0 .*migration .* status 8"
-    release = f"release of {image.rpartition(':')[0]} in {name}"  # its data may have changed
-    night.expected[release] += 1
-    night.inbox.await_one(release)
+    text = night.inbox.await_one(f"{name}/web")["text"]
+    is_whole = all(words in text for words in ("half installed", "no such column", "rollback"))
+    night.outcome.check(is_whole, f"{name}: the message lacks a part: {text}")
     yield night.sampan("compose", "-p", name, "-f", file, "down")
 
 
@@ -377,7 +384,7 @@ def deploys(night, name):
 def automatic_update(night, name):
     night.follow(name, "-v", "/data")  # so the old container stops first
     night.release(name, "1.1.0")
-    assert eventually(lambda: "by an automatic update" in night.why(name), 60), night.why(name)
+    night.await_update(name)
     with night.one_backup:
         night.docker("rm", "-fv", name)
 

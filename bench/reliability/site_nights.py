@@ -1,7 +1,8 @@
 """A night of sites behind a real Caddy, beside the faults of containers, updates and jobs.
 
-The sites are busybox's web server with a script that the owner can break. Visitors come from a
-second machine. With the default `calm`, the delay of each alert is measured too.
+The sites are the host's nginx in containers, with modes by which the owner can break it, and a shop
+of nginx, gunicorn and PostgreSQL (shops.py). Visitors come from a second machine. With the default
+`calm`, the delay of each alert is measured too.
 """
 
 import http.client
@@ -14,9 +15,10 @@ import time
 from contextlib import ExitStack, closing, contextmanager, suppress
 from pathlib import Path
 
-from bench.reliability import nights
+from bench.reliability import nights, shops
 from bench.reliability.outcome import eventually, run_clients
-from integration.harness import BUSYBOX
+from bench.reliability.shops import HOST_VOLUMES
+from integration.backup.databases import import_databases
 from integration.internet.servers import Server
 from integration.recorder.inbox import Inbox
 from integration.updates.test_automatic import Releasing
@@ -24,34 +26,41 @@ from sampan.engine.domains.caddy import Caddy
 from sampan.linux import namespaces
 
 LONGEST_DELAY_S = 180
-# Every path is answered by one script, as /tmp/mode says. /tmp/asked lists the user agents.
+# nginx answers as the file in /tmp/mode says. /tmp/asked lists the engine's requests.
 APP = r"""
-mkdir -p /tmp/www/cgi-bin; cd /tmp/www; [ -e /tmp/mode ] || echo ${MODE:-well} >/tmp/mode
-cat >cgi-bin/index.cgi <<'END'
-#!/bin/sh
-echo "$HTTP_USER_AGENT" >>/tmp/asked
-answer() { printf 'Status: %s X\r\nContent-Type: text/plain\r\n\r\nhello\n' $1; exit; }
-case $(cat /tmp/mode):$REQUEST_URI in
-  *:/broken*|broken:*|pages:/|api:/) answer 500 ;;
-  hung:*) while grep -q hung /tmp/mode; do sleep 1; done ;;
-  sick:/healthz*) answer 404 ;;
-esac
-answer 200
+mkdir -p /tmp/mode; [ -n "$(ls /tmp/mode)" ] || touch /tmp/mode/${MODE:-well}
+echo "listen ${PORT:-80};" >/tmp/port
+cat >/tmp/nginx.conf <<'END'
+daemon off; user root; pid /tmp/pid; events {}
+http {
+  client_body_temp_path /tmp; proxy_temp_path /tmp; fastcgi_temp_path /tmp;
+  uwsgi_temp_path /tmp; scgi_temp_path /tmp;
+  map $http_user_agent $is_engine { sampan-check 1; }
+  log_format agents $http_user_agent; access_log /tmp/asked agents if=$is_engine;
+  server {
+    include /tmp/port;
+    if (-e /tmp/mode/broken) { return 500; }
+    location /broken { return 500; }
+    location /healthz { if (-e /tmp/mode/sick) { return 404; } return 200 hello; }
+    location = / { if (-e /tmp/mode/pages) { return 500; } return 200 hello; }
+    location / { return 200 hello; }
+  }
+}
 END
-chmod +x cgi-bin/index.cgi
-for name in broken healthz api; do mkdir -p $name; done
-trap 'exit 0' TERM USR1
-httpd -p ${PORT:-80}; sleep 99999 & wait
+exec /usr/sbin/nginx -e stderr -c /tmp/nginx.conf
 """
+# A hung server is one whose worker is stopped.
+_SET_MODE = "mv /tmp/mode/* /tmp/mode/{mode}; kill -{signal} $(pidof nginx)"
 
 
 class SiteNight(nights.Night):
     def serve(self, name, *flags, mode="well", domain=""):
         labels = ("-l", f"org.sampan.domain={domain or f'{name}.test:80'}", "-e", f"MODE={mode}")
-        self.docker("run", "-d", "--name", name, *labels, *flags, BUSYBOX, "sh", "-c", APP)
+        self.run(name, APP, *labels, *HOST_VOLUMES, *flags)
 
     def set_mode(self, name, mode):
-        self.docker("exec", name, "sh", "-c", f"echo {mode} >/tmp/mode")
+        script = _SET_MODE.format(mode=mode, signal="STOP" if mode == "hung" else "CONT")
+        self.docker("exec", name, "sh", "-c", script)
 
     def visit(self, name, path="/"):
         """Return the status that a visitor gets; 0 for none."""
@@ -77,12 +86,12 @@ class SiteNight(nights.Night):
     def count_own_requests(self, name):
         return self.docker("exec", name, "cat", "/tmp/asked", check=False).stdout.count("sampan")
 
-    def await_own_request(self, name):
-        """Wait until the engine has seen the site's first answers."""
+    def await_own_request(self, name, after=0):
+        """Wait until the engine has seen the site's answers, apart from the first `after`."""
         deadline = time.monotonic() + 180
-        while self.count_own_requests(name) < 2:
+        while self.count_own_requests(name) < after + 2:
             assert time.monotonic() < deadline, f"{name} isn't asked"
-            time.sleep(1)
+            time.sleep(max(0.5, self.calm_s / 60))
 
     def linger(self, name="", *paths):
         """Wait for longer than an outage takes to be told, with visits to these paths."""
@@ -213,7 +222,7 @@ def left_paused(night, name):
 def ended_without_error(night, name):
     night.serve(name, "--restart", "on-failure")
     night.await_own_request(name)
-    os.kill(night.engine.read_state(name)["Pid"], signal.SIGUSR1)
+    os.kill(night.engine.read_state(name)["Pid"], signal.SIGQUIT)
     yield f"site {name}.test", r"has ended with status 0"
     night.docker("stop", name)
     try:
@@ -246,7 +255,7 @@ def scanner(night, name):
 
 
 def no_front_page(night, name):
-    night.serve(name, mode="api")
+    night.serve(name, mode="pages")
     night.await_status(name, 200, "/api")
     night.linger()
     night.docker("rm", "-f", name)
@@ -316,10 +325,11 @@ def site_nights(calm, seed):
     """Let all failures and harmless events happen at once, and then the proxy's."""
     apart = {nights.failed_backup, nights.full_disk, nights.backup_and_test}
     plan = [work for work in nights.FAULTS + nights.WORKS if work not in apart]
-    plan += SITE_FAULTS + SITE_WORKS
+    plan += SITE_FAULTS + SITE_WORKS + shops.FAULTS + shops.WORKS
     chance = random.Random(seed)
     chance.shuffle(plan)
     with open_site_night(calm) as night:
+        import_databases(night.engine)
         outcome = nights.live_through(night, plan, chance, owners=len(plan), finale=[frozen_proxy])
     delay_s = outcome.figures[nights.DELAY]
     outcome.check(delay_s <= LONGEST_DELAY_S, f"an alert took {delay_s} s")

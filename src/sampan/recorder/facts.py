@@ -55,6 +55,8 @@ class Problem(Struct, frozen=True):
     told: tuple[str, ...] = ()  # the `What` of each fault that was announced
     told_s: float = 0  # the time of its last message; 0: none, or unknown
     is_dismissed: bool = False
+    concerns: tuple[str, ...] = ()  # the services of a finding; their problems can't end before it
+    told_with: str = ""  # the service whose messages tell this finding too
 
     def is_worsened_by(self, fault: RecordedFact, *, is_down: bool) -> bool:
         """Tell whether a further fault deserves a message of its own."""

@@ -66,13 +66,19 @@ class QueuedMessage(AlertMessage, frozen=True, kw_only=True):
 
 
 def make_message(
-    fact: RecordedFact, context: str = "", lines: Sequence[str] = (), *, is_reminder: bool = False
+    fact: RecordedFact,
+    context: str = "",
+    lines: Sequence[str] = (),
+    related: Sequence[RecordedFact] = (),
+    *,
+    is_reminder: bool = False,
 ) -> QueuedMessage:
-    """Return the alert for a problem, or for the fact that ends one."""
+    """Return the alert for a problem with the findings that it has left, or for its end."""
     ended = fact.Problem
     prefix = "resolved: " if ended else "still open: " if is_reminder else ""
     head = f"{socket.gethostname()}: {prefix}{fact.Subject}"
-    opening = _make_opening(head, fact, context)
+    findings = "".join(map(_tell_finding, related))
+    opening = _make_opening(head, fact, context) + findings
     return QueuedMessage(
         text=_join(opening, lines, fact.Command),
         title=disarm(f"{head} {fact.What.partition(' (')[0]}"),
@@ -82,7 +88,7 @@ def make_message(
         time=fact.Time,
         lines=lines,
         opening=opening,
-        plain_opening=_make_opening(head, drop_quote(fact), context),
+        plain_opening=_make_opening(head, drop_quote(fact), context) + findings,
         command=fact.Command,
         container=(ended or fact).ContainerId,
     )
@@ -114,6 +120,11 @@ def _make_opening(head: str, fact: RecordedFact, context: str) -> str:
     if ended := fact.Problem:
         opening += f"\n\nThe problem: {_disarm_sentence(add_text(ended).Text, ended.Quote)}."
     return opening
+
+
+def _tell_finding(finding: RecordedFact) -> str:
+    command = f"\n→ {finding.Command}" if finding.Command else ""
+    return f"\n\nAlso: {disarm(finding.Text)}.{command}"
 
 
 def _disarm_sentence(sentence: str, quote: str) -> str:

@@ -64,6 +64,7 @@ class FactEntry(Struct, frozen=True):
     is_quiet: bool = False
     lines: Sequence[JsonLogRecord] | None = None
     watch: str = ""  # that has found the fault
+    concerns: tuple[str, ...] = ()  # the services that its finding names
     is_down: bool = False  # a failed update has left the service without a container that runs
 
 

@@ -4,6 +4,7 @@
                   ^-- a worse fault --'         +--> it was stopped or removed, and stays so
                                                 '--> a `succeeded`, for a `failed`
 
+A finding that comes with a service's failed update is told in the messages of that service.
 A dismissed problem is hidden and silent until it ends or happens again. Times of waiting are
 monotonic, and begin anew with each daemon.
 """
@@ -63,7 +64,9 @@ class Problems:
         if known and entry.watch and known.fault.What == fault.What:
             # A lasting finding keeps the time at which it was found.
             fault = replace(fault, Time=known.fault.Time)
-            refreshed = replace(known, fault=fault, ending=None, watch=entry.watch)
+            refreshed = replace(
+                known, fault=fault, ending=None, watch=entry.watch, concerns=entry.concerns
+            )
             if refreshed != known:
                 self.open[subject] = refreshed
             return False
@@ -76,6 +79,7 @@ class Problems:
             crashes=problem.crashes + (fault.Kind in facts.CRASHES),
             ending=None,
             watch=entry.watch,
+            concerns=entry.concerns,
             gravity=max(problem.gravity, facts.weigh(fault, is_down=entry.is_down)),
         )
         if problem is not known:
@@ -113,15 +117,32 @@ class Problems:
     def announce_due(self, now_s: float, day_time_s: float = 0) -> list[RecordedFact]:
         """Mark the problems that have settled as announced, and return them."""
         due = []
+        updates = self.list_untold_updates()
         for subject, problem in self.open.items():
-            waited_s = now_s - self._opened_s.get(subject, 0)
-            if not problem.is_announced and waited_s >= self._choose_delay_s(problem):
-                told = (*problem.told, problem.fault.What)[-_MOST_TOLD:]
-                self.open[subject] = replace(
-                    problem, is_announced=True, told=told, told_s=day_time_s
-                )
+            service = next((name for name in problem.concerns if name in updates), "")
+            teller = service or subject
+            waited_s = now_s - self._opened_s.get(teller, 0)
+            if problem.is_announced or waited_s < self._choose_delay_s(self.open[teller]):
+                continue
+            told = (*problem.told, problem.fault.What)[-_MOST_TOLD:]
+            self.open[subject] = replace(
+                problem, is_announced=True, told=told, told_s=day_time_s, told_with=service
+            )
+            if not service:
                 due.append(problem.summarize())
         return due
+
+    def list_untold_updates(self) -> set[str]:
+        """Return the services whose failed update is about to be announced."""
+        return {
+            subject
+            for subject, problem in self.open.items()
+            if problem.fault.Kind == facts.UPDATE_FAILED and not problem.is_announced
+        }
+
+    def _is_told_with_other(self, problem: Problem) -> bool:
+        teller = self.open.get(problem.told_with)
+        return teller is not None and not teller.is_dismissed
 
     def _choose_delay_s(self, problem: Problem) -> float:
         if _is_reported(problem):
@@ -138,7 +159,7 @@ class Problems:
             is_unknown = not problem.told_s or age_s < 0  # an older release, or a corrected clock
             if problem.is_announced and (is_unknown or age_s >= REMINDER_S):
                 self.open[subject] = replace(problem, told_s=day_time_s)
-                if not is_unknown:
+                if not (is_unknown or self._is_told_with_other(problem)):
                     due.append(problem.summarize())
         return due
 
@@ -162,6 +183,10 @@ class Problems:
             if is_doomed(problem.fault.ContainerId):
                 self.open[subject] = replace(problem, fault=facts.drop_quote(problem.fault))
 
+    def list_followers(self) -> set[str]:
+        """Return the subjects whose end needs no message, since that of their service follows."""
+        return {key for key, problem in self.open.items() if self._is_told_with_other(problem)}
+
     def end_reported(self) -> list[RecordedFact]:
         """End the announced problems that a `succeeded` has followed; return the ends to tell."""
         ends = []
@@ -180,8 +205,9 @@ class Problems:
         """End the problems of subjects that have been well for long enough; return the ends.
 
         `swarm` has the swarm's subjects with their faults; it is None unless this node leads.
-        The problems of `held` subjects stay open.
+        The problems of `held` subjects stay open, and so do those that a finding concerns.
         """
+        held = set(held).union(*(problem.concerns for problem in self.open.values()))
         self._awaited &= {container.id for container in containers} | self._list_faulty()
         members = facts.group_by_subject(containers if self.open else ())
         ends = []

@@ -109,7 +109,7 @@ class Recorder(ContainerVerb, kw_only=True, dict=True):
             is_due = time.monotonic() >= look_s
             look_s = time.monotonic() + self.settings.look_s if is_due else look_s
             try:
-                if is_due:
+                if is_due or self.problems.list_untold_updates():  # told with what they have left
                     await self._ask_watches()
                 await self.background.finish(self._work(looks=is_due), what="recorder")
             except Exception:  # the boundary of the task: the next time may go better
@@ -204,9 +204,12 @@ class Recorder(ContainerVerb, kw_only=True, dict=True):
             await self._write()  # messages are made from the file
             ends = await self._look() if looks else []
             news = self.problems.announce_due(time.monotonic(), time.time())
-            for end in ends + self.problems.end_reported():
-                news.append(replace(end, Time=end.Time or time.time()))
-                self.journal.add(FactEntry(news[-1]))
+            followers = self.problems.list_followers()
+            for ending in ends + self.problems.end_reported():
+                end = replace(ending, Time=ending.Time or time.time())
+                self.journal.add(FactEntry(end))
+                if end.Subject not in followers:
+                    news.append(end)
             for fact in news:
                 await self._alert(fact)
             for fact in self.problems.remind_due(time.time()) if looks else ():
@@ -284,7 +287,6 @@ class Recorder(ContainerVerb, kw_only=True, dict=True):
             self.logs,
             self.trash,
             self.histories,
-            self.watches.group_by_service(),
         )
 
     # --- looks ------------------------------------------------------------------------------------
@@ -297,10 +299,10 @@ class Recorder(ContainerVerb, kw_only=True, dict=True):
         await self.alerts.reread()
         swarm = self.events.swarm_judges[-1]() if self.events.swarm_judges else None
         self._judge_swarm(swarm or {})
-        held = set(self.watches.group_by_service())
+        held: set[str] = set()
         if self._sites:
             await self._sites.look()
-            held |= self._sites.list_ailing()
+            held = self._sites.list_ailing()
         return self.problems.review(self.registry.list_all(), swarm, time.monotonic(), held)
 
     def _measure(self, runs: list[tuple[Container, str]], containers: Sequence[Container]) -> None:

@@ -17,7 +17,6 @@ from msgspec.structs import replace
 from sampan.engine.containers.io.logs import LogReading
 from sampan.engine.containers.record import Container
 from sampan.engine.containers.views.parts import format_status
-from sampan.engine.findings import ProblemFinding
 from sampan.engine.trash.store import Trash
 from sampan.engine.updates.history import ProjectHistories
 from sampan.errors import NotFound, Unavailable
@@ -49,7 +48,6 @@ class Stories(Collaborator):
     logs: LogReading
     trash: Trash
     histories: ProjectHistories
-    findings: Mapping[str, Sequence[ProblemFinding]]  # by the subjects that they concern
 
     def read_facts(self, condition: str, *values: object) -> list[RecordedFact]:
         """Return the newest facts that meet a condition in SQL, oldest first. Blocks."""
@@ -89,10 +87,8 @@ class Stories(Collaborator):
         states = [format_status(one.state, now_ns()) for one in members if not one.succession]
         if is_service(subject):
             story = replace(story, Now=", ".join(states[:4]) or "no container on this machine")
-        concerning = [self.problems.get(found.subject) for found in self.findings.get(subject, ())]
-        story = replace(
-            story, Related=[other.summarize() for other in concerning if other and not until_s]
-        )
+        if not until_s:
+            story = replace(story, Related=self._list_related(subject))
         if domains := traffic.list_names(subject, members):
             asked = self.store, domains, story.Facts, min(end_s, time.time())
             with suppress(Unavailable):
@@ -106,18 +102,24 @@ class Stories(Collaborator):
         lines = [clean(_COLOURS.sub("", text)) for text in texts[-_SHOWN_LINES:]]
         return replace(story, Lines=lines, Advice=list(self._advise(story, headline, members)))
 
+    def _list_related(self, subject: str) -> list[RecordedFact]:
+        """Return the open findings that concern a service."""
+        problems = self.problems.values()
+        return [problem.summarize() for problem in problems if subject in problem.concerns]
+
     async def _tell_project(self, project: str, since_s: float, until_s: float) -> SubjectStory:
         """Return the story of the project's most troubled service, with the facts of all."""
         subjects = await self.logs.workers.run(names.list_services, self.store, project)
         stories = [await self.tell(subject, since_s, until_s) for subject in subjects]
         told = chain.from_iterable(story.Facts for story in stories)
+        related = {fact.Subject: fact for story in stories for fact in story.Related}
         states = [f"{story.Subject.removeprefix(project)}: {story.Now}" for story in stories]
         return replace(
             max(stories, key=_rank, default=SubjectStory(Subject=project)),
             Subject=project.removesuffix("/"),
             Now="; ".join(states),
             Facts=sorted(told, key=lambda fact: fact.Time),
-            Related=list(chain.from_iterable(story.Related for story in stories)),
+            Related=list(related.values()),
             Requests=list(chain.from_iterable(story.Requests for story in stories)),
         )
 
@@ -199,11 +201,9 @@ class Stories(Collaborator):
         project, _, service = subject.rpartition("/")
         updates = [one for one in told if one.Kind in {facts.UPDATED, facts.UPDATE_FAILED}]
         own_command = make_command("why", subject)
-        findings = [
-            found for found in self.findings.get(subject, ()) if found.command != own_command
-        ]
+        findings = [found for found in self._list_related(subject) if found.Command != own_command]
         for finding in findings:
-            yield Advice(clean(f"{finding.subject} {finding.what}"), finding.command)
+            yield Advice(clean(f"{finding.Subject} {finding.What}"), finding.Command)
         if members and updates and not findings and _is_blamed(updates[-1], headline):
             changes = self.histories.list_changes(members[0].history_key)
             if changes and 0 <= updates[-1].Time - changes[-1].Time < 3600:  # so it is that update
@@ -222,7 +222,9 @@ class Stories(Collaborator):
         container = self.logs.registry.find(fact.ContainerId or "/")
         is_private = container and container.own_labels.get(TRASH) == "false"
         lines = () if is_private else story.Lines
-        return make_message(fact, story.Context, lines, is_reminder=is_reminder)
+        problems = self.problems.values()
+        related = [other.summarize() for other in problems if other.told_with == fact.Subject]
+        return make_message(fact, story.Context, lines, related, is_reminder=is_reminder)
 
 
 def _rank(story: SubjectStory) -> tuple[bool, bool, float]:

@@ -4,7 +4,6 @@ import asyncio
 import logging
 import time
 from collections.abc import Mapping, Sequence
-from itertools import chain
 
 from msgspec import field
 
@@ -28,9 +27,7 @@ class Watches(Collaborator):
     others: Sequence[ProblemWatch]  # may grow
     background: Background
     _asking: dict[str, asyncio.Task[None]] = field(default_factory=dict)
-    _findings: dict[str, Sequence[ProblemFinding]] = field(
-        default_factory=dict
-    )  # each one's last answer
+    _findings: dict[str, Sequence[ProblemFinding]] = field(default_factory=dict)  # the last answers
     _answered: dict[str, ProblemWatch] = field(default_factory=dict)  # since `take_news`
 
     async def ask(self) -> None:
@@ -57,9 +54,9 @@ class Watches(Collaborator):
         """Return a fault for each finding of the new answers, and an end for each that is gone."""
         news = []
         for name, watch in self._answered.items():
-            faults = [_make_fault(finding) for finding in self._findings[name]]
-            news += [FactEntry(fault, watch=name) for fault in faults]
-            lasting = {fault.Subject for fault in faults}
+            faults = [_make_entry(finding, name) for finding in self._findings[name]]
+            news += faults
+            lasting = {entry.fact.Subject for entry in faults}
             for subject, problem in problems.items():
                 if problem.watch == name and subject not in lasting and not problem.ending:
                     end = _make_end(subject, watch)
@@ -67,17 +64,9 @@ class Watches(Collaborator):
         self._answered.clear()
         return news
 
-    def group_by_service(self) -> dict[str, list[ProblemFinding]]:
-        """Return the findings that concern each service; its own problem can't end meanwhile."""
-        groups: dict[str, list[ProblemFinding]] = {}
-        for finding in chain.from_iterable(self._findings.values()):
-            for subject in set(map(find_subject, finding.containers)):
-                groups.setdefault(subject, []).append(finding)
-        return groups
 
-
-def _make_fault(finding: ProblemFinding) -> RecordedFact:
-    return RecordedFact(
+def _make_entry(finding: ProblemFinding, watch: str) -> FactEntry:
+    fault = RecordedFact(
         Subject=clean(finding.subject),
         Kind=facts.FAILED,
         Time=time.time(),
@@ -85,6 +74,8 @@ def _make_fault(finding: ProblemFinding) -> RecordedFact:
         Detail=finding.detail and f": {clean(finding.detail, _DETAIL_LENGTH)}",
         Command=finding.command,
     )
+    services = sorted(set(map(find_subject, finding.containers)))
+    return FactEntry(fault, watch=watch, concerns=tuple(services))
 
 
 def _make_end(subject: str, watch: ProblemWatch) -> RecordedFact:

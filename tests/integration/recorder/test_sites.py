@@ -8,6 +8,7 @@ import pytest
 
 from bench.reliability import nights, site_nights
 from integration.harness import BUSYBOX, eventually
+from integration.internet.counted import HOST_MOUNTS
 
 pytestmark = pytest.mark.timeout(400)
 
@@ -56,6 +57,7 @@ def test_an_update_is_taken_only_if_its_check_answers(night, order):
         service = {
             "image": BUSYBOX,
             "command": ["sh", "-c", site_nights.APP.replace("$", "$$")],
+            "volumes": HOST_MOUNTS,
             "environment": {"MODE": mode},
             "labels": {"org.sampan.domain": "judged.test", "org.sampan.domain.check": "/healthz/"},
             "restart": "always",
@@ -86,6 +88,7 @@ def test_an_open_outage_outlives_the_daemon_and_the_story_tells_when_it_is_over(
     assert "site lasting.test was down" in server.sampan("why", "lasting").stdout
     night.set_mode("lasting", "well")
     night.inbox.await_one("site lasting.test", "resolved")
-    assert len(night.inbox.list_about("site lasting.test")) == 2
+    # The daemon may be killed while it sends the first, which then comes again with the same id.
+    assert len({message["id"] for message in night.inbox.list_about("site lasting.test")}) == 2
     assert night.why("site lasting.test").startswith("Over since ")
     server.docker("rm", "-f", "lasting")

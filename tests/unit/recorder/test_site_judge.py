@@ -9,7 +9,7 @@ from sampan.engine.sites.checks import CheckedRoute, SiteAnswer
 from sampan.recorder.settings import parse_recording
 from sampan.recorder.sites import judge, replicas
 from sampan.recorder.sites.requests import RequestTally
-from sampan.recorder.sites.verdicts import WELL, Outage, SiteState, fail
+from sampan.recorder.sites.verdicts import STOPPED, WELL, Outage, SiteState, fail
 
 SETTINGS = parse_recording({})
 NOBODY = RequestTally()
@@ -79,3 +79,12 @@ async def test_seldom_errors_count_if_they_last_and_nobody_is_served(monkeypatch
             outage.take(verdict, site.now_s)
             has_lasted |= outage.has_lasted(SETTINGS.lasting_s, site.now_s)
     assert has_lasted == is_down
+
+
+async def test_the_certificate_of_a_site_that_does_not_run_is_read_again(monkeypatch):
+    site = Site(monkeypatch, {"web-1": 200})
+    site.judge.proxy = SiteAnswer(200, certificate=b"since renewed")
+    monkeypatch.setattr(judge.verdicts, "judge_members", lambda _: STOPPED)
+    site.now_s += SETTINGS.calm_s
+    assert await site.look(NOBODY) is STOPPED
+    assert site.judge.proxy.certificate != b"since renewed"

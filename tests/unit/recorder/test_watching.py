@@ -1,10 +1,16 @@
 """Problems that last as long as a watch finds their cause."""
 
 import asyncio
+import time
 
+from msgspec.structs import replace
+
+from sampan.engine.containers.record import RunState
 from sampan.engine.findings import ProblemFinding, ProblemWatch
 from sampan.recorder import watching
 from sampan.recorder.delivery import AlertReceiver
+from sampan.recorder.problems import REMINDER_S
+from unit.engine.containers.samples import container
 from unit.recorder.recorders import list_titles, open_recorder
 
 MIXED = ProblemFinding("release of shop", "was half installed", "web is old", "sampan why shop")
@@ -52,3 +58,55 @@ async def test_a_watch_that_fails_or_hangs_resolves_nothing(shared, monkeypatch)
             await recorder.refresh()
         assert list(recorder.problems.open) == [MIXED.subject]
         assert len(calls) == 3
+
+
+def make_service(name):
+    labels = {"com.docker.compose.project": "shop", "com.docker.compose.service": name}
+    return container(f"shop-{name}-1", state=RunState(pid=1, started_ns=1), Labels=labels)
+
+
+def add_release_watch(recorder, findings):
+    async def find():
+        return list(findings)
+
+    recorder.events.watches.append(ProblemWatch("releases", find))
+
+
+async def test_a_failed_update_and_what_it_has_left_are_one_message_and_one_end(shared):
+    web = make_service("web")
+    await shared["registry"].add(web)
+    findings = [replace(MIXED, containers=[web], command="sampan compose -p shop rollback")]
+    async with open_recorder(shared, calm="1s") as recorder:
+        add_release_watch(recorder, findings)
+        await recorder.alerts.add(AlertReceiver("http://127.0.0.1:1/"))
+        recorder.note(web, "update_failed", reason="its migration exited with status 8")
+        while not recorder.alerts.waiting:
+            await recorder.refresh()
+        [message] = recorder.alerts.waiting.values()
+        assert list(recorder.problems.open) == ["shop/web", MIXED.subject]
+        for text in (message.text, message.drop_foreign_text().text):
+            assert "exited with status 8" in text
+            assert "web is old.\n→ sampan compose -p shop rollback" in text
+        tomorrow_s = time.time() + REMINDER_S
+        assert [fact.Subject for fact in recorder.problems.remind_due(tomorrow_s)] == ["shop/web"]
+
+        findings.clear()
+        await recorder.refresh()
+        assert list(recorder.problems.open) == ["shop/web"]
+        assert list_titles(recorder) == ["shop/web failed to update"]
+
+
+async def test_a_story_has_each_finding_once_also_before_a_new_daemon_has_asked(shared):
+    services = [make_service("web"), make_service("worker")]
+    await shared["registry"].add(*services)
+    async with open_recorder(shared) as recorder:
+        add_release_watch(recorder, [replace(MIXED, containers=services)])
+        for service in services:
+            recorder.publish(service, "start")
+        await recorder.refresh()
+
+    async with open_recorder(shared) as recorder:
+        await recorder.flush()
+        for subject in ("shop/web", "shop/"):
+            story = await recorder.open_stories().tell(subject)
+            assert [fact.Subject for fact in story.Related] == [MIXED.subject]

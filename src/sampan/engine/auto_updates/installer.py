@@ -199,19 +199,22 @@ class Installer(ContainerVerb, kw_only=True):
             with suppress(NotModified):
                 await self.replacer.starter.start(migration.id)
             migration = await self._await_end(migration.id)
-        if migration.state.manually_stopped:
-            failure = Conflict(f"the migration {migration.name} was stopped")
-        elif migration.state.exit_code:
-            failure = MigrationFailed(migration)
-            facts = {"image": migration.image_name, "image_id": migration.image_id}
-            facts |= {"reason": failure.message, "data": "the migration may have changed them"}
-            self.note(waiting, "update_failed", new=migration.id, **facts)
-        else:
+        if not (migration.state.manually_stopped or migration.state.exit_code):
             return
-        if former.ImageId != release.image_id:  # or the next `up` would run it again
-            options = ReplaceOptions(image_id=former.ImageId, files=former.Files)
-            migration = await self.replacer.replace(migration.id, former.Request, options)
-        await self.unfinished.note_failed_migration(group, migration)
+        failure: SampanError = Conflict(f"the migration {migration.name} was stopped")
+        if not migration.state.manually_stopped:
+            failure = MigrationFailed(migration)
+        try:
+            put_back = migration
+            if former.ImageId != release.image_id:  # or the next `up` would run it again
+                options = ReplaceOptions(image_id=former.ImageId, files=former.Files)
+                put_back = await self.replacer.replace(migration.id, former.Request, options)
+            await self.unfinished.note_failed_migration(group, put_back)
+        finally:  # last, so that one message can tell the half-installed release too
+            if isinstance(failure, MigrationFailed):
+                facts = {"image": migration.image_name, "image_id": migration.image_id}
+                facts |= {"reason": failure.message, "data": "the migration may have changed them"}
+                self.note(waiting, "update_failed", new=migration.id, **facts)
         raise failure
 
     async def _await_end(self, identifier: str) -> Container:

@@ -39,6 +39,7 @@ class SiteJudge(Collaborator, kw_only=True):
     proxy: SiteAnswer = field(default_factory=SiteAnswer)
     connected_s: float = -math.inf  # when Caddy last took our connection
     _asked_s: float = -math.inf
+    _proxy_s: float = -math.inf  # when Caddy was last asked
     _compared_s: float = -math.inf
     _has_tried_front_page: bool = False
     _recent: RecentVisits = field(default_factory=RecentVisits)
@@ -55,6 +56,8 @@ class SiteJudge(Collaborator, kw_only=True):
         self._recent.add(visits, time.monotonic(), self.settings.calm_s)
         if verdict := verdicts.judge_members(members):
             self._asked_s = -math.inf
+            if time.monotonic() - self._proxy_s > self.settings.calm_s:  # Caddy goes on renewing
+                await self._ask_proxy(route, None)
             return verdict
         serving = verdicts.list_serving(members)
         verdict = await self._judge_whole(route, serving, visits, is_suspect=is_suspect)
@@ -162,6 +165,7 @@ class SiteJudge(Collaborator, kw_only=True):
         return answer
 
     async def _ask_proxy(self, route: CheckedRoute, path: str | None) -> None:
+        self._proxy_s = time.monotonic()
         self.proxy = await ask_proxy(route.name, path, self._limit_s)
         if self.proxy.is_connected or self.proxy.is_tls_refused:
             self.connected_s = time.monotonic()

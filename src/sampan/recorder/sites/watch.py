@@ -53,6 +53,10 @@ class _Site(Struct):
     def subject(self) -> str:
         return f"site {self.route.site}"
 
+    @property
+    def is_silenced(self) -> bool:
+        return self.members[0].own_labels.get(ALERTS) == "false"
+
 
 class SiteWatch(ContainerVerb, kw_only=True):
     settings: RecorderSettings
@@ -162,19 +166,22 @@ class SiteWatch(ContainerVerb, kw_only=True):
         return ailing
 
     def word_end(self, subject: str) -> str:
-        if site := self._sites.get(subject):
+        site = self._sites.get(subject)
+        certified = [known for known in self._sites.values() if _name_certificate(known) == subject]
+        if any(known.is_silenced for known in ([site] if site else certified)):
+            return "was silenced by its label"
+        if site:
             return "was stopped" if site.was_stopped else "answered again"
         if subject == _PROXY:
             return "answered again" if self._sites else "was no longer needed"
-        is_served = subject in {_name_certificate(site) for site in self._sites.values()}
-        return "was renewed" if is_served else "was removed"
+        return "was renewed" if certified else "was removed"
 
     def find(self) -> list[ProblemFinding]:
         """Return the problems of the sites, of their certificates, and of a Caddy that hangs."""
         self._list_sites()
         findings = list(self._find_silent_proxy())
         for site in self._sites.values():
-            if site.members[0].own_labels.get(ALERTS) != "false":
+            if not site.is_silenced:
                 findings += [*self._find_outage(site), *self._find_expiry(site)]
         now_s = time.monotonic()
         gone = [
@@ -195,7 +202,9 @@ class SiteWatch(ContainerVerb, kw_only=True):
         now_s = time.monotonic()
         if self._is_explained(site):  # once that is mended, the site gets its time to come back
             outage.since_s = now_s
-        if site.subject in self.problems or outage.has_lasted(self.settings.lasting_s, now_s):
+        # A look asks for findings just before it looks: without slack the outage would miss one.
+        span_s = self.settings.lasting_s - self.settings.look_s / 5
+        if site.subject in self.problems or outage.has_lasted(span_s, now_s):
             command = make_command("why", find_subject(site.members[0]))
             yield ProblemFinding(site.subject, "was down", outage.reason, command, site.members)
 
