@@ -10,7 +10,7 @@ from bench.reliability.site_nights import open_site_night
 from programs import program
 
 SITES = 50
-IDLE_S = 120
+IDLE_S = 300  # in which each site is asked through Caddy too
 TURNS = 15
 TURN_S = 3
 RECORDED = "recorded"

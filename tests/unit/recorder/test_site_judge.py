@@ -88,3 +88,24 @@ async def test_the_certificate_of_a_site_that_does_not_run_is_read_again(monkeyp
     site.now_s += SETTINGS.calm_s
     assert await site.look(NOBODY) is STOPPED
     assert site.judge.proxy.certificate != b"since renewed"
+
+
+async def test_beyond_the_budget_only_a_failure_or_five_minutes_lead_through_caddy(monkeypatch):
+    site = Site(monkeypatch, {"web-1": 200})
+    site.judge.handshakes.left = 0
+    handshakes_s = []
+
+    async def ask_proxy(*_):
+        handshakes_s.append(site.now_s)
+        return await site.ask_proxy()
+
+    async def look():
+        site.now_s += 30
+        return await site.judge.look(site.route, site.members, NOBODY, is_suspect=False)
+
+    monkeypatch.setattr(judge, "ask_proxy", ask_proxy)
+    monkeypatch.setattr(judge, "ask_upstream", site.ask_container)
+    assert [await look() for _ in range(12)] == [WELL] * 12
+    site.statuses["web-1"] = 500
+    assert await look() == fail("GET / answers with status 500")
+    assert handshakes_s == [30, 330, 390]

@@ -15,7 +15,7 @@ from msgspec import Struct
 
 from sampan.engine.containers.record import Container
 from sampan.engine.domains.routes import list_routes
-from sampan.engine.domains.targets import WEB_PORTS
+from sampan.engine.domains.targets import WEB_PORTS, find_upstream
 from sampan.lib.concurrency.workers import Workers
 from sampan.lib.labels import DOMAIN_CHECK
 from sampan.linux.namespaces import enter_netns_at
@@ -97,6 +97,20 @@ async def ask_proxy(name: str, path: str | None, limit_s: float) -> SiteAnswer:
     """Ask Caddy for a path of a name; without a path, only for the name's certificate."""
     connection = socket.socket()
     return await _ask(connection, (_LOOPBACK, WEB_PORTS[1]), name, path, limit_s, is_https=True)
+
+
+async def ask_upstream(
+    container: Container, route: CheckedRoute, path: str, limit_s: float
+) -> SiteAnswer:
+    """Ask a container in plain HTTP at the address to which Caddy leads, if it speaks that."""
+    for served in list_routes(container):
+        if (served.name, served.path, served.protocol) == (route.name, route.path, "http"):
+            host, _, port = find_upstream(container, served).partition(":")
+            if port:
+                target = _LOOPBACK if host == "localhost" else host, int(port)
+                connection = socket.socket()
+                return await _ask(connection, target, route.name, path, limit_s, is_https=False)
+    return SiteAnswer(failure="can't be reached", is_connected=False)
 
 
 async def ask_container(

@@ -4,7 +4,7 @@ import math
 import time
 from collections.abc import Sequence
 
-from msgspec import field
+from msgspec import Struct, field
 
 from sampan.engine.containers.record import Container
 from sampan.engine.sites.checks import (
@@ -13,6 +13,7 @@ from sampan.engine.sites.checks import (
     SiteAnswer,
     ask_container,
     ask_proxy,
+    ask_upstream,
 )
 from sampan.lib.concurrency.workers import Workers
 from sampan.lib.structs import Collaborator
@@ -24,6 +25,19 @@ from sampan.recorder.sites.verdicts import UNKNOWN, WELL, RecentVisits, SiteVerd
 
 _GUARDED = (401, 403)  # a login in Caddy may have answered, and not the container
 _CONNECT_S = 2.0
+HANDSHAKES = 5  # at one look, for sites that were well
+
+
+class HandshakeBudget(Struct):
+    """The routine requests that may still go through Caddy at this look. TLS makes each cost the
+    engine five times as much as one that goes past Caddy.
+    """
+
+    left: int = HANDSHAKES
+
+    def take(self) -> bool:
+        self.left -= 1
+        return self.left >= 0
 
 
 class SiteJudge(Collaborator, kw_only=True):
@@ -36,6 +50,7 @@ class SiteJudge(Collaborator, kw_only=True):
     workers: Workers
     was_well: bool
     fails_visitors: bool
+    handshakes: HandshakeBudget = field(default_factory=HandshakeBudget)  # of all sites
     proxy: SiteAnswer = field(default_factory=SiteAnswer)
     connected_s: float = -math.inf  # when Caddy last took our connection
     _asked_s: float = -math.inf
@@ -107,6 +122,9 @@ class SiteJudge(Collaborator, kw_only=True):
         if not (is_suspect or visits.errors) and age_s < self._pause_s:
             return None
         self._asked_s = time.monotonic()
+        is_routine = not (is_suspect or is_overdue or self._recent.sum_up().errors)
+        if is_routine and await self._is_well_past_proxy(route, serving[0]):
+            return WELL
         verdict = await self._judge_answers(route, serving, visits)
         return WELL if verdicts.is_mostly_served(visits) else verdict
 
@@ -117,6 +135,17 @@ class SiteJudge(Collaborator, kw_only=True):
     @property
     def _limit_s(self) -> float:
         return min(ANSWER_S, max(_CONNECT_S, self.settings.look_s))
+
+    async def _is_well_past_proxy(self, route: CheckedRoute, container: Container) -> bool:
+        """Tell whether the site can do without a request through Caddy at this look."""
+        is_known = self.was_well or route.check
+        is_recent = time.monotonic() - self._proxy_s < self.settings.calm_s
+        if not (is_known and is_recent) or self.handshakes.take():
+            return False
+        answer = await ask_upstream(
+            container, route, route.check or route.front_page, self._limit_s
+        )
+        return answer.passes_check if route.check else answer.is_well
 
     async def _judge_answers(
         self, route: CheckedRoute, serving: Sequence[Container], visits: RequestTally

@@ -22,7 +22,7 @@ from sampan.recorder import facts
 from sampan.recorder.facts import Problem, find_subject, make_command
 from sampan.recorder.problems import is_unwell
 from sampan.recorder.settings import RecorderSettings
-from sampan.recorder.sites.judge import SiteJudge
+from sampan.recorder.sites.judge import HANDSHAKES, HandshakeBudget, SiteJudge
 from sampan.recorder.sites.requests import RequestLog, RequestTally
 from sampan.recorder.sites.verdicts import (
     Outage,
@@ -65,6 +65,7 @@ class SiteWatch(ContainerVerb, kw_only=True):
     marks: dict[str, str]  # as they are stored
     log: RequestLog
     _sites: dict[str, _Site] = field(default_factory=dict)  # by subject
+    _handshakes: HandshakeBudget = field(default_factory=HandshakeBudget)
     _gone_s: dict[str, float] = field(default_factory=dict)  # since when they have no container
     _silent_s: float | None = None  # since when Caddy is
 
@@ -78,6 +79,7 @@ class SiteWatch(ContainerVerb, kw_only=True):
             if site.judge.was_well
         }
         visits = await self.workers.run(self._record, names, well)
+        self._handshakes.left = HANDSHAKES
         shared = {site.route.name for site in self._sites.values() if site.route.path}
         for site in self._sites.values():
             name = site.route.name
@@ -112,6 +114,7 @@ class SiteWatch(ContainerVerb, kw_only=True):
             workers=self.workers,
             was_well=_name_mark(route, members) in self.marks,
             fails_visitors=problem is not None,
+            handshakes=self._handshakes,
         )
         outage = Outage(time.monotonic(), problem.carry_on().detail) if problem else None
         return _Site(route, members, judge, outage=outage)
