@@ -262,6 +262,7 @@ class EndpointRequest(Struct, frozen=True):
     hostname: str = ""  # one more name, if it isn't the container's or its short id
     link_local: tuple[str, ...] = ()  # further addresses of the interface
     with_ipv6: bool = True  # False: the container has it switched off
+    may_share_mac: bool = False  # the first release let neighbours have the same
 
 
 class SandboxEndpoint(Struct, frozen=True):

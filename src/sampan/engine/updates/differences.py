@@ -19,16 +19,31 @@ def describe_differences(before: ReplacedContainer, after: ReplacedContainer) ->
     """Return words such as "image shop:1 -> shop:2, $COLOUR, ports"."""
     old = _read_settings(before.Config)
     new = _read_settings(after.Config)
-    words = [_name(key) for key in sorted({*old, *new}) if old.get(key) != new.get(key)]
-    if before.Config.Image != after.Config.Image:
-        words.insert(0, f"image {before.Config.Image} -> {after.Config.Image}")
-    elif before.Images[0] != after.Images[0]:
-        words.insert(0, f"image {short(before.Images[0][7:])} -> {short(after.Images[0][7:])}")
+    words = _compare_images(before, after)
+    words += [_name(key) for key in sorted({*old, *new}) if old.get(key) != new.get(key)]
     if {*before.Images[1:]} != {*after.Images[1:]}:
         words.append("mounted files")
     if {*before.Files} != {*after.Files}:
         words.append("configs or secrets")
     return ", ".join(dict.fromkeys(words)) or "recreated"
+
+
+def describe_known_differences(before: ReplacedContainer, after: ReplacedContainer) -> str:
+    """Name only the image and the variables, for a version that the first release has noted.
+
+    Its record doesn't tell the creator's settings from the image's and the engine's defaults.
+    """
+    changed = set(after.Config.Env or ()) - set(before.Config.Env or ())
+    names = sorted(f"${variable.partition('=')[0]}" for variable in changed)
+    return ", ".join(_compare_images(before, after) + names)
+
+
+def _compare_images(before: ReplacedContainer, after: ReplacedContainer) -> list[str]:
+    if before.Config.Image != after.Config.Image:
+        return [f"image {before.Config.Image} -> {after.Config.Image}"]
+    if before.Images[0] != after.Images[0]:
+        return [f"image {short(before.Images[0][7:])} -> {short(after.Images[0][7:])}"]
+    return []
 
 
 def _read_settings(request: CreateRequest) -> dict[str, object]:

@@ -23,7 +23,7 @@ from sampan.engine.containers.verb import ContainerVerb
 from sampan.engine.definitions.containers import ContainerDefinitions
 from sampan.engine.events import EngineEvent
 from sampan.engine.updates.data import UpdateData
-from sampan.engine.updates.differences import describe_differences
+from sampan.engine.updates.differences import describe_differences, describe_known_differences
 from sampan.engine.updates.outcomes import is_failure_of
 from sampan.errors import NotFound, SampanError
 from sampan.lib.go import gotime
@@ -149,9 +149,11 @@ class ProjectHistories(ContainerVerb, kw_only=True):
         changes: list[ProjectChange] = []
         for change in reversed(self.list_changes(project, failed=failed)):
             described = []
+            # Only the first release named no snapshot.
+            describe = describe_differences if change.Snapshot else describe_known_differences
             for former in change.Replaced:
                 heir = later.get(name_line(former), former)
-                described.append(replace(former, Differences=describe_differences(former, heir)))
+                described.append(replace(former, Differences=describe(former, heir)))
             later |= {name_line(former): former for former in described}
             changes.insert(0, replace(change, Replaced=described))
         return changes

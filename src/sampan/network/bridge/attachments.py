@@ -77,7 +77,7 @@ class EndpointDevices:
         before = endpoints.list_default_routes(present)
         with ExitStack() as undo:
             endpoint = self._assign_addresses(undo, network, endpoint, request)
-            mac = _choose_mac(network, request.mac, endpoint.ipv4, others)
+            mac = _choose_mac(network, request, endpoint.ipv4, others)
             endpoint = replace(
                 endpoint,
                 interface=endpoints.choose_interface_name(present, network, request),
@@ -232,22 +232,23 @@ class EndpointDevices:
 
 
 def _choose_mac(
-    network: LocalNetwork, asked: str, ipv4: str, neighbours: Iterable[SandboxEndpoint]
+    network: LocalNetwork, request: EndpointRequest, ipv4: str, others: Iterable[SandboxEndpoint]
 ) -> str:
-    """Return a MAC address that no neighbour has. Raises Conflict if one has the `asked` one.
+    """Return a MAC address that no neighbour has. Raises Conflict if one has the requested one.
 
     One of our own form was most likely copied from `inspect`, so another will do.
     """
+    asked = request.mac
     is_ours = not asked or asked.startswith("02:42:")
     if is_ours and network.driver == OVERLAY:  # other nodes derive it from the address
         return bridge.derive_mac(ipv4)
-    holders = {one.mac: one.container_name for one in neighbours}
+    holders = {other.mac: other.container_name for other in others}
     mac = asked or bridge.derive_mac(ipv4)
-    if mac in holders and not is_ours:
+    if mac in holders and not (is_ours or request.may_share_mac):
         raise Conflict(f"container {holders[mac]} has the MAC address {mac} in {network.name}")
     if mac in holders and asked:
         log.warning(fields("endpoint.mac_in_use", mac=mac, container=holders[mac]))
-    while mac in holders:
+    while is_ours and mac in holders:
         mac = bridge.derive_mac("")
     return mac
 

@@ -148,6 +148,8 @@ class Networking(ContainerVerb, kw_only=True):
     ) -> NetworkMembership:
         """Join a network. An engine without a default bridge leaves the endpoint out."""
         asked = make_endpoint_request(name, attachment.asked, container.config, container.host)
+        if container.own_config is None:  # the first release has made it
+            asked = replace(asked, may_share_mac=True)
         own_name = container.known_name  # with the name a successor gets the old one's address
         if _is_withheld(container):
             own_name = container.name
