@@ -15,6 +15,7 @@ from integration.backup.scenes import describe_files, make_repository, mounted_d
 from integration.harness import BUSYBOX, busybox_rootfs, eventually, running_engine
 from integration.scripted_registry import CONFIG, ScriptedRegistry
 from programs import CONDA
+from turns import choose_by_turn
 
 pytestmark = pytest.mark.timeout(600)
 
@@ -191,11 +192,13 @@ def disk():
         yield Path(folder)
 
 
-@pytest.mark.parametrize("kind", ["ext4", "xfs"])
-@pytest.mark.parametrize(
-    "restic",
-    [pytest.param("/usr/bin", id="debian"), pytest.param(CONDA, marks=needs_conda, id="conda")],
-)
+VARIANTS = [pytest.param(kind, "/usr/bin", id=f"debian-{kind}") for kind in ("ext4", "xfs")]
+VARIANTS += [
+    pytest.param(kind, CONDA, id=f"conda-{kind}", marks=needs_conda) for kind in ("ext4", "xfs")
+]
+
+
+@pytest.mark.parametrize(("kind", "restic"), choose_by_turn(VARIANTS, "lost machine"))
 def test_a_restored_machine_is_like_the_lost_one(disk, kind, restic, tmp_path, monkeypatch):
     (tmp_path / "restic").symlink_to(Path(restic, "restic").resolve(strict=True))
     monkeypatch.setenv("PATH", f"{tmp_path}:{os.environ['PATH']}")

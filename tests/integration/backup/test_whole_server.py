@@ -1,7 +1,7 @@
 """A home server is backed up under writes, passes its test, and comes back on an empty engine.
 
 Its name server is a container on the way to the repository, a site has a password, a project has
-an include, and seven more have the layouts that a restore test must understand.
+an include, and seven more have the layouts that a restore test must understand. These take turns.
 """
 
 import base64
@@ -18,11 +18,20 @@ from integration.backup.scenes import make_repository, write_files
 from integration.engine.scenes import list_states, refuse
 from integration.harness import BUSYBOX, eventually
 from integration.internet.authority import PEBBLE, WebServer
+from turns import choose_by_turn
 
 pytestmark = pytest.mark.timeout(1200)
 
 SITE = "photos.test"
 SERVE = "echo page >/tmp/index.html; exec httpd -f -p 80 -h /tmp"
+LAYOUTS = [("s1db", "s1", "s4"), ("s2",), ("s3", "s5", "s6")]
+# s7 is in each run: it shows that a copy doesn't reach the host.
+CHOSEN = {"dns", "site", "parts", "s7"}.union(*choose_by_turn(LAYOUTS, "layouts"))
+UNTESTED = {
+    "s2-app-1": "it needs s2-panel-1",
+    "s2-panel-1": "it mounts /var/run/docker.sock",
+    "s7-app-1": "it needs the outside",
+}
 
 
 def service(script, **more):
@@ -101,10 +110,11 @@ def set_up(server, folder):
     write_files(folder / "parts/db", files)
     server.docker("network", "create", "shared")
     projects = describe_projects("/var/run/docker.sock", server.visitor.router)
+    projects = {name: project for name, project in projects.items() if name in CHOSEN}
     for name, project in projects.items():
         write_files(folder / name, {"compose.yaml": json.dumps(project)})
         server.sampan("compose", "-f", folder / name / "compose.yaml", "up", "-d", timeout=200)
-    for name in ("parts", "s1", "s2", "s4", "s5", "s6"):
+    for name in CHOSEN & {"parts", "s1", "s2", "s4", "s5", "s6"}:
         eventually((folder / name / "data/n").exists)
     for name, state in list_states(server).items():
         assert state == "running", server.docker("logs", name)
@@ -125,11 +135,9 @@ def test_a_home_server_is_saved_tested_and_restored(tmp_path):
             assert (folder / "dns/data/queries").exists()
             tested = lost.sampan("backup", "test", timeout=600).stdout
         results = dict(re.findall(r"^Container (\S+): (.*)", tested, re.MULTILINE))
-        assert "not tested: it needs s2-panel-1" in results.pop("s2-app-1")
-        assert "not tested: it mounts /var/run/docker.sock" in results.pop("s2-panel-1")
-        assert "not tested: it needs the outside" in results.pop("s7-app-1")
-        assert set(results.values()) == {"works"}, tested
-        assert len(results) == len(states) - 4  # the site has no data
+        for name in states.keys() - {"site-web-1"}:  # which has no data
+            expected = f"not tested: {UNTESTED[name]}" if name in UNTESTED else "works"
+            assert results[name].startswith(expected), tested
     shutil.rmtree(folder)
 
     with running_server(busybox=False) as new:
@@ -162,3 +170,4 @@ def test_the_restore_test_fails_for_broken_data_and_shows_the_log(engine):
     said = refuse(engine.sampan, "backup", "test")
     assert "container db: ended with status 3: the table is damaged" in said
     assert "org.sampan.backup.test=false" in said
+    assert f"Container proxy: not tested: it mounts {engine.socket}" in said
