@@ -11,6 +11,8 @@ import shlex
 import signal
 import sys
 import threading
+import time
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import msgspec
@@ -37,6 +39,11 @@ from sampan.engine.backups import model
 from sampan.engine.backups.model import BackupSettings, JobOutcome, read_record, write_record
 from sampan.errors import InvalidArgument, NotFound, SampanError, Unavailable
 from sampan.lib.go.gotime import parse_ns
+
+_NEW_KEY = (
+    "The key of your backups is\n\n    {}\n\nIt isn't shown again. "
+    "Keep it outside this machine: without it nothing can be restored."
+)
 
 
 class BackupJob:
@@ -93,7 +100,8 @@ class BackupJob:
         backup = session.choose_backup(self._request.backup, self._request.until_s)
         self._outcome = JobOutcome(backup=backup.short_id)
         if is_announced:
-            made = f"{backup.time[:10]} {backup.time[11:16]}"
+            # The client may be in another zone.
+            made = time.strftime("%Y-%m-%d %H:%M %Z", time.localtime(parse_ns(backup.time) / 1e9))
             send(text=f"Restoring from backup {backup.short_id} of {made}")
         index = session.read_index(backup)
         return session, index
@@ -102,25 +110,26 @@ class BackupJob:
         """Do nothing: `run` cleans before and after every job."""
 
     def _save(self) -> None:
-        settings, new_key = self._read_settings(), self._folder / "new-key"
+        settings = self._read_settings()
+        new_key = self._folder / "new-key"
         given = self._request.settings
         check_places(settings, given, locate_data(self._client))
         if is_new := bool(settings.repository) and not settings.key:
             settings = replace(settings, key=read_record(new_key, str) or secrets.token_urlsafe(32))
             write_record(new_key, settings.key)  # on disk before a repository depends on it
         session = self._open(settings)
-        if not given.keys() & {"repository", "key"}:  # even if the repository is out of reach
-            write_record(self._file, settings)
         restic = session.restic  # a stored repository isn't created: its disk may not be mounted
-        snapshots = restic.open_or_create() if "repository" in given else restic.list_snapshots()
-        if is_new:
-            send(
-                text=f"The key of your backups is\n\n    {settings.key}\n\nIt isn't shown again. "
-                "Keep it outside this machine: without it nothing can be restored."
-            )
-        write_record(self._file, settings)
-        new_key.unlink(missing_ok=True)
-        self._outcome = BackupWriter(session, snapshots, self._list_included()).save()
+        reach = restic.open_or_create if "repository" in given else restic.list_snapshots
+        with ThreadPoolExecutor(1) as pool:  # the files are scanned meanwhile
+            snapshots = pool.submit(reach)
+            if is_new or given.keys() & {"repository", "key"}:
+                snapshots.result()  # these settings are stored only if they work
+            if is_new:
+                send(text=_NEW_KEY.format(settings.key))
+            write_record(self._file, settings)
+            new_key.unlink(missing_ok=True)
+            writer = BackupWriter(session, snapshots, self._list_included())
+        self._outcome = writer.save()
 
     def _plan(self) -> None:
         settings = self._read_settings()
@@ -158,7 +167,12 @@ class BackupJob:
         elif index.settings and not self._file.exists():
             write_record(self._file, index.settings)  # `--to` goes on with them
         EngineRestorer(session, index, request).restore()
-        if not read_record(self._file, BackupSettings).repository:
+        if read_record(self._file, BackupSettings).repository:
+            return
+        if request.project:  # the saved engine may live on, and needs its repository alone
+            command = "sampan backup --to REPOSITORY"
+            send(text=f"This engine makes no backups yet. Give it its own repository: `{command}`")
+        else:
             place = session.settings.repository
             place = shlex.quote(place) if place.startswith("/") else "REPOSITORY"
             command = f"sampan backup --to {place} --key-file FILE"

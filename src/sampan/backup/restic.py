@@ -31,7 +31,7 @@ _CHUNK = 1 << 18
 _PROGRESS_BYTES = 1 << 16
 _NOT_UTF8 = re.compile("[\udc80-\udcff]")
 _STACK_FRAME = re.compile(r"\S+\.(go|s):\d+|(main|runtime|github\.com|golang\.org)[./]\S+")
-_INHERITED = ("PATH", "HOME", "HTTP_PROXY", "HTTPS_PROXY", "NO_PROXY")
+_INHERITED = ("PATH", "HOME", "TZ", "HTTP_PROXY", "HTTPS_PROXY", "NO_PROXY")
 
 Watch = Callable[[], None]  # called while restic works; raises to end it
 

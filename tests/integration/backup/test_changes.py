@@ -16,7 +16,7 @@ from sampan.backup.layers import list_files
 from sampan.backup.model import SavedGroup, SavedTree
 from sampan.backup.output import StepCounter
 from sampan.backup.restic import Restic
-from sampan.backup.saving import reading
+from sampan.backup.saving import changes, reading
 from sampan.backup.saving.changes import FirstScan
 from sampan.backup.saving.pausing import WriterPause
 from sampan.backup.scanning import rescan, scan_tree
@@ -75,7 +75,7 @@ def change(root, outside, chance, count=40):
             chance.choice(actions)(choose())
 
 
-def save(session, roots, *, before_reading, before_pause, in_pause, patterns=()):
+def save(session, roots, *, before_reading, before_pause, in_pause, patterns=(), are_apart=False):
     first = FirstScan()
     trees = [SavedTree(path=str(root), stored=str(root), patterns=[*patterns]) for root in roots]
     for tree in trees:
@@ -90,7 +90,9 @@ def save(session, roots, *, before_reading, before_pause, in_pause, patterns=())
 
     paths = {tree.path for tree in trees}
     reader = reading.TreeReader(session, first, pause, written=paths, running=paths)
-    reader.save([SavedGroup(name="all", trees=trees)], "")
+    groups = [SavedGroup(name=tree.path, trees=[tree]) for tree in trees]
+    parent = session.restic.save_stream("earlier", [b"text"], ["earlier"]).snapshot
+    reader.save(groups if are_apart else [SavedGroup(name="all", trees=trees)], parent)
     assert [tree.flaw for tree in trees] == [""] * len(trees)
     return trees
 
@@ -164,3 +166,21 @@ def test_hard_links_stay_together_when_a_folder_is_renamed(session, tmp_path):
     )
     [place] = fetch_trees(session, [(tree, session.work / "x")], ())
     assert (place / "film").samefile(place / "done/film")
+
+
+def test_a_copy_that_was_made_ahead_gives_way_to_an_earlier_group(session, tmp_path, monkeypatch):
+    write_files(tmp_path, {"early/small": "text", "late/d/large": "x" * 400_000})
+    measures = []
+
+    def measure_spare(_folder):
+        measures.append(scan_tree(str(session.work)).disk_bytes)
+        return 1_000_000 - measures[-1]
+
+    def grow():
+        write_files(tmp_path, {"early/new": "x" * 700_000})
+
+    monkeypatch.setattr(changes, "measure_spare", measure_spare)
+    steps = {"before_reading": grow, "before_pause": list, "in_pause": list}
+    trees = save(session, [tmp_path / "early", tmp_path / "late"], **steps, are_apart=True)
+    assert 400_000 < measures[1] < 500_000  # the large file was copied during the first reading
+    assert all(tree.changes for tree in trees)  # so neither was read during its pause

@@ -49,7 +49,7 @@ def test_labels_of_an_image_steer_nothing(engine, tmp_path):
     write_files(tmp_path, {"app/Dockerfile": f"FROM {BUSYBOX}\nLABEL {labels}\nVOLUME /data"})
     engine.docker("build", "-t", "app", tmp_path / "app")
     engine.docker("run", "-d", "--name", "app", "app", "sh", "-c", "touch /data/file; sleep 600")
-    assert "1 volumes, 1 containers" in engine.sampan("backup").stdout
+    assert "1 volume, 1 container," in engine.sampan("backup").stdout
     engine.docker("rm", "-fv", "app")
     engine.sampan("restore")
     assert engine.docker("exec", "app", "ls", "/data").stdout == "file\n"

@@ -34,6 +34,7 @@ _FICLONE = 0x40049409  # <linux/fs.h>
 _BLOCK = 1 << 17  # two of them stay in the processor's cache
 _BUSY_NS = 600 * 10**9  # a file that was changed so lately will probably be changed again
 _SETTLED_NS = 10**9  # a write that comes sooner after the last may leave a file's times as they are
+_FRESH_S = 10.0  # a copy that is younger needs no update before that in the pause
 
 
 def measure_spare(folder: Path) -> int:
@@ -76,32 +77,47 @@ class _CopiedEntry(Struct):
     facts: os.stat_result
     attributes: dict[str, bytes]
     is_settled: bool = False
+    fresh_until_s: float = 0.0
 
 
 class ChangeCopy:
     """The copy for one tree, in `folder`. `entries` counts its files and folders when finished."""
 
-    def __init__(
-        self, tree: SavedTree, folder: Path, first: FirstScan, reading: ResticReading
-    ) -> None:
+    def __init__(self, tree: SavedTree, folder: Path, first: FirstScan) -> None:
         self.tree = tree
         self.folder = folder
         self.entries = 0
         self._first = first
-        self._reading = reading
         self._copied: dict[str, _CopiedEntry] = {}
         self._names: dict[str, list[str]] = {}
         self._scan = TreeScan()
         folder.mkdir(0o700, parents=True)
 
-    def update(self, watch: Watch = lambda: None) -> None:
-        """Make the copy equal to the tree's changes as they are now. Raises NoRoomForFiles."""
-        wanted = self._find_changes(watch)
+    def copy_ahead(self, path: str, watch: Watch) -> None:
+        """Copy a regular file and the folders above it. `update` meets any failure again."""
+        folders = [str(folder) for folder in reversed(Path(path).parents)]
+        with suppress(OSError, NoRoomForFiles):
+            for step in filter(self.tree.holds, [*folders, path]):
+                facts = os.lstat(step)
+                if stat.S_IFMT(facts.st_mode) != (stat.S_IFREG if step == path else stat.S_IFDIR):
+                    return
+                self._copy_entry(step, facts, {}, watch)
+
+    def update(
+        self, reading: ResticReading, watch: Watch = lambda: None, *, is_rough: bool = False
+    ) -> None:
+        """Make the copy equal to the tree's changes since `reading`. Raises NoRoomForFiles.
+
+        An update that `is_rough` leaves the entries as they are that were copied a moment ago.
+        """
+        wanted = self._find_changes(reading, watch)
         for path in sorted(self._copied.keys() - wanted.keys(), reverse=True):
             self._remove(path)
         links: dict[tuple[int, int], Path] = {}
         for path, facts in sorted(wanted.items()):
             watch()
+            if is_rough and self._is_fresh(path, facts):
+                continue
             try:
                 self._copy_entry(path, facts, links, watch)
             except OSError as error:
@@ -109,7 +125,13 @@ class ChangeCopy:
                     raise NoRoomForFiles("the disk is full") from error
                 self._leave_out(path, facts, error)
 
-    def _find_changes(self, watch: Watch) -> dict[str, os.stat_result]:
+    def _is_fresh(self, path: str, facts: os.stat_result) -> bool:
+        old = self._copied.get(path)
+        if old is None or time.monotonic() > old.fresh_until_s:
+            return False
+        return _can_refresh(old.facts, facts)
+
+    def _find_changes(self, reading: ResticReading, watch: Watch) -> dict[str, os.stat_result]:
         """Scan the tree; return the entries that restic lacks, and the folders above them."""
         root = self.tree.stored
         signs = self._first.signs
@@ -127,7 +149,7 @@ class ChangeCopy:
                 linked[facts.st_dev, facts.st_ino][path] = facts
             names[parent].append(f"{name}/" if is_folder else name)
             reported = path if is_folder or stat.S_ISREG(facts.st_mode) else parent
-            is_saved = signs.get(path) == sign_entry(facts) and self._reading.has(reported)
+            is_saved = signs.get(path) == sign_entry(facts) and reading.has(reported)
             if not is_saved and not stat.S_ISSOCK(facts.st_mode):
                 changed[path] = facts
 
@@ -196,6 +218,7 @@ class ChangeCopy:
                     os.mknod(copy, facts.st_mode, facts.st_rdev)
                 entry.attributes = read_attributes(source)
             entry.is_settled = is_settled
+            entry.fresh_until_s = time.monotonic() + _FRESH_S
         if is_file and facts.st_nlink > 1:
             links.setdefault((facts.st_dev, facts.st_ino), copy)
 

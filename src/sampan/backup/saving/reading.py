@@ -3,12 +3,16 @@
 restic first reads all files while the containers run. What has changed meanwhile is copied to the
 local disk, before a short pause of the group's writers and in it, and restic reads the copies
 afterwards (changes.py). Only where they don't fit does restic read the files in the pause.
+
+Large files that will change again are left out of the first reading, and copied during it.
 """
 
 import hashlib
 import os
-from collections.abc import Callable, Collection, Sequence
-from contextlib import AbstractContextManager
+import threading
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import AbstractContextManager, contextmanager
 from functools import partial
 
 from sampan.backup.model import SavedChanges, SavedGroup, SavedTree
@@ -19,7 +23,7 @@ from sampan.backup.saving.pausing import WriterPause
 from sampan.backup.scanning import rescan
 from sampan.backup.session import BackupSession, explain
 from sampan.backup.staging import NoRoomForFiles
-from sampan.errors import SampanError
+from sampan.errors import Cancelled, SampanError
 from sampan.volumes.folders import remove_folder
 
 _LARGE_BYTES = 1 << 24  # a busy file of this size is read only once: from its copy
@@ -51,6 +55,7 @@ class TreeReader:
         self._written = written
         self._running = running
         self._reading = ResticReading()  # the first
+        self._ahead: dict[SavedTree, ChangeCopy] = {}  # begun during the first reading
         self._copies: list[ChangeCopy] = []  # finished, and not read yet
         self.parts: set[str] = set()
 
@@ -58,7 +63,10 @@ class TreeReader:
         """Save all trees; `parent` is the first snapshot of the last backup, or ""."""
         trees = [tree for group in groups for tree in group.trees]
         options = ["--tag=sampan=files", *([f"--parent={parent}"] if parent else [])]
-        self._reading = self._read(trees, options, skipped=self._choose_skipped(trees))
+        skipped = self._choose_skipped(trees)
+        # A first backup takes long, and may need the room for its repository.
+        with self._copy_ahead(skipped if parent else {}):
+            self._reading = self._read(trees, options, skipped=skipped)
         for group in groups:
             due = [tree for tree in group.trees if tree.snapshot and self._is_due(tree)]
             try:
@@ -71,19 +79,45 @@ class TreeReader:
         for group in groups:
             group.trees = [tree for tree in group.trees if tree.entries and tree.snapshot]
 
-    def _choose_skipped(self, trees: list[SavedTree]) -> list[str]:
-        """Return the large files that will change again, as far as their copies fit."""
+    def _choose_skipped(self, trees: list[SavedTree]) -> dict[str, SavedTree]:
+        """Map the large files that will change again to their trees, as far as their copies fit."""
         work = self._session.work
         spare_bytes = measure_spare(work) // 2  # the rest is for the changes that nobody foresees
-        skipped: list[str] = []
+        skipped: dict[str, SavedTree] = {}
         for tree in trees:
             busy = self._first.select_busy(tree, _LARGE_BYTES) if tree.path in self._running else {}
             busy.pop(tree.path, None)
             needed_bytes = 0 if not busy or is_cloned(tree, work) else sum(busy.values())
             if needed_bytes <= max(spare_bytes, 0):
                 spare_bytes -= needed_bytes
-                skipped += busy
-        return skipped[:_MOST_SKIPPED]
+                skipped |= dict.fromkeys(busy, tree)
+        return dict(list(skipped.items())[:_MOST_SKIPPED])
+
+    @contextmanager
+    def _copy_ahead(self, files: Mapping[str, SavedTree]) -> Iterator[None]:
+        """Copy files in a thread during the block, and wait for the rest unless the block fails."""
+        has_failed = threading.Event()
+
+        def watch() -> None:
+            if has_failed.is_set():
+                raise Cancelled("the backup has failed")
+
+        self._ahead = {tree: self._take_copy(tree) for tree in set(files.values())}
+        with ThreadPoolExecutor(1) as pool:
+            for path, tree in files.items():
+                pool.submit(self._ahead[tree].copy_ahead, path, watch)
+            try:
+                yield
+            except BaseException:
+                has_failed.set()
+                raise
+
+    def _take_copy(self, tree: SavedTree) -> ChangeCopy:
+        """Return the copy that was begun ahead, or else a new one."""
+        if tree in self._ahead:
+            return self._ahead.pop(tree)
+        name = hash_text(tree.title + tree.engine_file)
+        return ChangeCopy(tree, self._session.work / "changes" / name, self._first)
 
     def _is_due(self, tree: SavedTree) -> bool:
         """Return whether the first reading may differ from what the tree has now."""
@@ -94,8 +128,10 @@ class TreeReader:
         try:
             self._copy_changes(group, trees)
         except NoRoomForFiles as error:
-            if self._copies:
-                self._read_copies()  # which frees their room
+            if self._copies or self._ahead:  # free the room of the other groups' copies
+                while self._ahead:
+                    remove_folder(self._ahead.popitem()[1].folder)
+                self._read_copies()
                 self._save_moment(group, trees)
                 return
             send(warning=f"Warning: {group.name} is read during its pause: {error.message}")
@@ -104,20 +140,14 @@ class TreeReader:
 
     def _copy_changes(self, group: SavedGroup, trees: list[SavedTree]) -> None:
         """Copy what has changed, last in a pause. If the pause fails, the trees get a flaw."""
-        home = self._session.work / "changes"
-        copies = [
-            ChangeCopy(
-                tree, home / hash_text(tree.title + tree.engine_file), self._first, self._reading
-            )
-            for tree in trees
-        ]
+        copies = [self._take_copy(tree) for tree in trees]
         try:
             for copy in copies:
-                copy.update()
+                copy.update(self._reading, is_rough=True)
             flaw = self._update_in_pause(group, copies)
             for copy in copies:
                 if flaw:
-                    copy.update()
+                    copy.update(self._reading)
                 copy.finish(flaw)
         except BaseException:
             for copy in copies:
@@ -130,7 +160,7 @@ class TreeReader:
         try:
             with self._pause(group) as pause:
                 for copy in copies:
-                    copy.update(pause.watch)
+                    copy.update(self._reading, pause.watch)
         except NoRoomForFiles:
             raise
         except SampanError as error:
@@ -179,7 +209,7 @@ class TreeReader:
         self,
         trees: list[SavedTree],
         options: list[str],
-        skipped: Sequence[str] = (),
+        skipped: Collection[str] = (),
         pause: WriterPause | None = None,
     ) -> ResticReading:
         """Make a snapshot of the trees in their places."""

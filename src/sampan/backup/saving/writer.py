@@ -7,7 +7,9 @@ Each call of restic takes half a second and more, to derive the key: none is mad
 """
 
 from collections.abc import Collection, Iterator
+from concurrent.futures import Future
 from contextlib import contextmanager
+from datetime import datetime
 
 import msgspec
 from msgspec.structs import replace
@@ -36,14 +38,14 @@ class BackupWriter:
     """
 
     def __init__(
-        self, session: BackupSession, snapshots: list[ResticSnapshot], settled: Collection[str]
+        self,
+        session: BackupSession,
+        snapshots: Future[list[ResticSnapshot]],
+        settled: Collection[str],
     ) -> None:
         self._session = session
         self._restic = session.restic
         self._steps = session.steps
-        self._own = self._select_own(snapshots)
-        committed = retention.list_parts(retention.select_backups(self._own))
-        self._earlier = [part for part in self._own if part.short_id in committed]
         self._definitions = session.export()
         self._containers = {
             container.Name: container
@@ -55,6 +57,13 @@ class BackupWriter:
         self._places = KnownPlaces(session.work.parent, engine, self._sources, settled)
         first = FirstScan()
         self._index = plan_index(engine, self._sources, first.note)
+        self._own = [
+            snapshot
+            for snapshot in snapshots.result()
+            if snapshot.hostname == self._restic.host and "sampan" in snapshot.facts
+        ]
+        committed = retention.list_parts(retention.select_backups(self._own))
+        self._earlier = [part for part in self._own if part.short_id in committed]
         warn_of_gaps(session.client, engine, self._sources, self._index.trees)
         running = [user for user in engine.users if user.is_running]
         self._reader = TreeReader(
@@ -73,10 +82,6 @@ class BackupWriter:
             for tree in self._index.trees
             if any(user.writes_to(tree.path) for user in users)
         }
-
-    def _select_own(self, snapshots: list[ResticSnapshot]) -> list[ResticSnapshot]:
-        host = self._restic.host
-        return [one for one in snapshots if one.hostname == host and "sampan" in one.facts]
 
     def save(self) -> JobOutcome:
         """Make the backup, and return its outcome without the errors."""
@@ -97,12 +102,13 @@ class BackupWriter:
                 index.images[image] = known.get(image) or self._save_image(image, name)
                 index.tags[image] = found.RepoTags if (found := session.find_image(image)) else []
         outcome = self._check()
-        outcome = replace(outcome, backup=self._commit(outcome), is_complete=not session.problems)
+        backup = self._commit(outcome)
+        outcome = replace(outcome, backup=backup.short_id, is_complete=not session.problems)
         lacking = [*outcome.unsaved, *outcome.emptied]
         self._places.store(index.trees, outcome.backup, lacking, outcome.dropped)
         if session.settings.keep != retention.KEEP_ALL:
             with session.attempt("removing old backups"):
-                self._forget()
+                self._forget(backup)
         return outcome
 
     def _save_dump(self, name: str, label: str) -> None:
@@ -208,35 +214,40 @@ class BackupWriter:
                 send(warning=f"Warning: {explain_emptied(name, backup)}")
         return lost
 
-    def _commit(self, outcome: JobOutcome) -> str:
-        """Save the index, and return the backup's id."""
+    def _commit(self, outcome: JobOutcome) -> ResticSnapshot:
+        """Save the index, and return its snapshot as restic would list it."""
         index, problems = self._index, self._session.problems
         index.problems = problems
         index.settings = replace(self._session.settings, repository="", key="", environment={})
         emptied = [f"emptied {name}" for name in [*outcome.emptied, *outcome.dropped]]
         serials = (int(one.facts.get("serial", 0)) for one in self._own)
+        volumes = sum(bool(tree.volume) for tree in index.trees)
+        size_bytes = sum(tree.size_bytes for tree in index.trees)
         facts = {
             "sampan": "index",
             "serial": max(serials, default=0) + 1,
             "parts": "+".join({*self._reader.parts, *index.images.values(), *index.dumps.values()}),
-            "volumes": sum(bool(tree.volume) for tree in index.trees),
+            "volumes": volumes,
             "containers": len(self._containers),
-            "size": (size_bytes := sum(tree.size_bytes for tree in index.trees)),
+            "size": size_bytes,
             "problems": len(problems),
             "lacks": "+".join(hash_text(subject)[:8] for subject in [*problems, *emptied]),
         }
         tags = [f"{name}={value}" for name, value in facts.items()]
+        made = datetime.now().astimezone().isoformat()
         name = self._restic.save_stream(INDEX, [msgspec.json.encode(index)], tags).snapshot
-        send(
-            text=f"Backup {name}{' (incomplete)' if problems else ''}: {facts['volumes']} volumes, "
-            f"{facts['containers']} containers, {human_size(size_bytes)} of files"
-        )
-        return name
+        title = f"Backup {name} (incomplete)" if problems else f"Backup {name}"
+        counts = f"{_count(volumes, 'volume')}, {_count(len(self._containers), 'container')}"
+        send(text=f"{title}: {counts}, {human_size(size_bytes)} of files")
+        return ResticSnapshot(name, name, made, self._restic.host, tags)
 
-    def _forget(self) -> None:
+    def _forget(self, new: ResticSnapshot) -> None:
         """Remove this engine's expired backups and unused snapshots, and free their space."""
         self._steps.begin("Removing expired backups")
-        own = self._select_own(self._restic.list_snapshots())
-        if expired := retention.list_expired(own, self._session.settings.keep):
+        if expired := retention.list_expired([*self._own, new], self._session.settings.keep):
             self._restic.unlock()
-            self._restic.run("forget", "--prune", *(one.id for one in expired))
+            self._restic.run("forget", "--prune", *(snapshot.id for snapshot in expired))
+
+
+def _count(number: int, noun: str) -> str:
+    return f"{number} {noun}" if number == 1 else f"{number} {noun}s"
