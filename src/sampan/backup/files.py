@@ -14,7 +14,7 @@ from sampan.backup.output import send
 from sampan.backup.parents import make_parents, note_parents, resolve_saved, resolve_typed
 from sampan.backup.scanning import scan_tree
 from sampan.backup.session import BackupSession, explain, locate_data
-from sampan.backup.staging import fetch_trees
+from sampan.backup.staging import NotInBackup, fetch_trees
 from sampan.backup.stale_mounts import list_stale_mounts
 from sampan.backup.targets import SavedTarget, find_target
 from sampan.client.errors import EngineError
@@ -195,11 +195,11 @@ class FileRestorer:
                 raise placing.refuse_overwriting(tree.title)
             work = self._session.work
             if is_filled and target.name == DATA and not target.is_mount():
-                self._move_back(tree, self._swap_volume(tree, place, target), target)
+                placing.move_back(tree, self._swap_volume(tree, place, target), target)
             elif kept := placing.put_tree(
                 work, place, target, replace=is_replaced or bool(tree.volume)
             ):
-                self._move_back(tree, kept, target)
+                placing.move_back(tree, kept, target)
                 self._tell_kept(kept)
         is_copy = tree.engine_file and str(target) != tree.path
         send(text=f"Restored {tree.title} as {target}" if is_copy else f"Restored {tree.title}")
@@ -209,11 +209,6 @@ class FileRestorer:
         """Note as a problem each running container that goes on with a deleted file or folder."""
         for stale in list_stale_mounts(locate_data(self._session.client), [str(target)]):
             self._session.problems[f"container {stale.container}"] = f"{stale.reason}: restart it"
-
-    def _move_back(self, tree: SavedTree, kept: Path, target: Path) -> None:
-        """Move the paths that backups leave out from the former content into the restored one."""
-        for end in tree.excluded:
-            placing.move_back(kept, target, end.split("/")[1:])
 
     def _tell_kept(self, kept: Path) -> None:
         kept = placing.hide_kept(self._session, kept, self._list_mounted())
@@ -246,14 +241,16 @@ class FileRestorer:
         """Restore the volume, file or folder that the request names. Raises NotFound, Conflict."""
         request = self._request
         saved = find_target(self._session.restic, self._index, request.target)
-        if request.rename.startswith("/"):
-            self._restore_to_path(saved)
-            return
         tree = replace(saved.tree, volume=request.rename) if request.rename else saved.tree
-        if saved.parts:
-            self._restore_part(tree, saved)
-            return
-        self._restore_whole(tree, saved.tree, request.rename or request.target)
+        try:
+            if request.rename.startswith("/"):
+                self._restore_to_path(saved)
+            elif saved.parts:
+                self._restore_part(tree, saved)
+            else:
+                self._restore_whole(tree, saved.tree, request.rename or request.target)
+        except NotInBackup:
+            raise NotInBackup(request.target) from None
 
     def _restore_whole(self, tree: SavedTree, saved: SavedTree, name: str) -> None:
         """Restore the `saved` tree in the place of `tree`, which the user knows by `name`."""
@@ -302,6 +299,7 @@ class FileRestorer:
             source = fetched.joinpath(*parts)
             work = self._session.work
             if kept := placing.put_tree(work, source, root.joinpath(*parts), replace=is_replaced):
+                placing.move_back(tree, kept, root.joinpath(*parts), "/".join(["", *parts]))
                 self._tell_kept(kept)
         send(text=f"Restored {'/'.join(saved.parts)} in {tree.title}")
         self._check_seen(root.joinpath(*parts))

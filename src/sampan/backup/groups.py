@@ -20,6 +20,7 @@ from sampan.engine.backups.sources import (
     is_within,
     list_mounted,
 )
+from sampan.engine.containers.kinds import TASK, choose_kind, name_service
 from sampan.linux.mountinfo import find_mount
 
 MOST_UNASKED_BYTES = 10 * 10**9
@@ -62,6 +63,7 @@ def plan_index(
                 note_parents(index.parents, name)
     index.groups = [SavedGroup(name="", trees=select_outermost(trees))]
     index.groups = _join_groups(index, engine)
+    index.swarm_services = _list_swarm_services(index.trees, engine)
     if own := plan_engine_files(engine, note):
         index.groups.append(SavedGroup(name="the engine", trees=own))
     folder = engine.server.domains_folder
@@ -69,6 +71,15 @@ def plan_index(
         guards=engine.server.guards, domains_folder=folder, site_files=list_site_files(folder)
     )
     return index
+
+
+def _list_swarm_services(trees: list[SavedTree], engine: EngineData) -> list[str]:
+    services = set()
+    for user in engine.users:
+        is_task = user.is_running and choose_kind(user.labels) is TASK
+        if is_task and any(user.writes_to(tree.path) for tree in trees):
+            services.add(name_service(user.labels, user.name))
+    return sorted(services)
 
 
 def warn_of_gaps(

@@ -6,6 +6,7 @@ from sampan.backup.output import send
 from sampan.backup.restic import Restic, ResticSnapshot
 from sampan.backup.targets import find_target
 from sampan.engine.backups.model import BackupState
+from sampan.engine.backups.sources import PROJECT
 from sampan.errors import NotFound
 
 _ROWS = 1000  # in one message
@@ -30,11 +31,17 @@ def send_backups(backups: list[ResticSnapshot], state: BackupState) -> None:
 
 def send_content(index: BackupIndex) -> None:
     """Send a backup's volumes, paths and dumps, each by the words that `restore` takes."""
-    rows = []
+    projects = {
+        container.Name: (container.Request.Labels or {}).get(PROJECT, "")
+        for container in index.definitions.Containers
+    }
+    rows: list[dict[str, object]] = []
     for tree in index.trees:
         for part in (tree, *tree.inner):
+            name = part.volume or part.path
             size_bytes = part.size_bytes if index.version > 1 else None
-            rows.append({"Name": part.volume or part.path, "Size": size_bytes, "Users": part.users})
+            used = sorted({projects.get(user, "") for user in part.users} - {""})
+            rows.append({"Name": name, "Size": size_bytes, "Users": part.users, "Projects": used})
     rows += [
         {"Name": f"--dump {name}", "Size": index.dump_sizes.get(name), "Users": [name]}
         for name in index.dumps

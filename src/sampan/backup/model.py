@@ -142,6 +142,7 @@ class BackupIndex(Struct, kw_only=True):
     parents: dict[str, SavedParent] = {}
     problems: dict[str, str] = {}
     emptied: dict[str, str] = {}  # by volume or path, the last backup with its content
+    swarm_services: list[str] = []  # whose tasks were writing to the trees
     settings: BackupSettings | None = None  # without repository, key and credentials
     server: SavedServer = field(default_factory=SavedServer)
     volumes: list[Raw] = []  # version 1, as are the next two

@@ -5,7 +5,6 @@ Nothing is deleted. What gives way is kept outside the user's data: in the engin
 here are free of links, and each folder is held while its entries change (parents.py).
 """
 
-import errno
 import os
 import shutil
 import tempfile
@@ -13,11 +12,14 @@ from collections.abc import Collection, Sequence
 from contextlib import ExitStack, suppress
 from pathlib import Path
 
+from sampan.backup.attributes import read_attributes, write_attributes
+from sampan.backup.model import SavedTree
 from sampan.backup.output import send
 from sampan.backup.parents import hold_folder
 from sampan.backup.scanning import scan_tree
 from sampan.backup.session import BackupSession, explain
 from sampan.backup.staging import STAGE, NoRoomForFiles, check_room, find_top, note_stage
+from sampan.engine.backups.patterns import is_matched
 from sampan.engine.backups.sources import is_within
 from sampan.errors import Conflict
 from sampan.linux import libc
@@ -137,20 +139,40 @@ def shorten_to_missing(root: Path, parts: Sequence[str]) -> Sequence[str]:
     return parts
 
 
-def move_back(kept: Path, target: Path, parts: Sequence[str]) -> None:
-    """Move a path that no backup has from the former content into the restored one, if the former
-    has it and the restored one hasn't.
+def move_back(tree: SavedTree, kept: Path, target: Path, end: str = "") -> None:
+    """Move what backups leave out of a tree from the former content into the restored one, unless
+    that has it. Both are the part of the tree whose path has this `end`.
     """
-    parts = shorten_to_missing(target, parts)
-    old = kept.joinpath(*parts)
-    new = target.joinpath(*parts)
-    try:
-        with hold_folder(old.parent) as old_folder, hold_folder(new.parent) as new_folder:
-            if not os.path.lexists(new_folder / new.name):
-                (old_folder / old.name).rename(new_folder / new.name)
-    except OSError as error:
-        if error.errno not in {errno.ENOENT, errno.ENOTDIR}:
-            raise
+    left_out = [path.removeprefix(end) for path in tree.excluded if is_within(path, [end])]
+    if tree.patterns and not kept.is_symlink():
+        for folder, subfolders, files in os.walk(kept):
+            above = folder.removeprefix(str(kept))
+            names = subfolders + files
+            matched = {name for name in names if is_matched(f"{end}{above}/{name}", tree.patterns)}
+            left_out += [f"{above}/{name}" for name in matched]
+            subfolders[:] = set(subfolders) - matched
+    for path in filter(None, left_out):
+        with suppress(FileNotFoundError, NotADirectoryError):
+            _move_entry(kept, target, path.split("/")[1:])
+
+
+def _move_entry(kept: Path, target: Path, parts: Sequence[str]) -> None:
+    """Move an entry to the same path in `target`, and make its missing folders as they were."""
+    kept.joinpath(*parts).lstat()
+    for depth, name in enumerate(parts):
+        with (
+            hold_folder(kept.joinpath(*parts[:depth])) as old_folder,
+            hold_folder(target.joinpath(*parts[:depth])) as new_folder,
+        ):
+            old = old_folder / name
+            new = new_folder / name
+            if os.path.lexists(new):
+                continue
+            if depth == len(parts) - 1:
+                old.rename(new)
+            elif not old.is_symlink():
+                new.mkdir(0o700)
+                write_attributes(new, old.lstat(), read_attributes(old))
 
 
 def hide_kept(session: BackupSession, kept: Path, mounted: Collection[str]) -> Path:

@@ -53,7 +53,10 @@ def select_project(index: BackupIndex, project: str) -> None:
     volumes = {mount.Name for each in mounts for mount in each}
     volumes |= {one.Name for one in found.Volumes if is_own(one.Labels)}
     if not (users or volumes):
-        raise NotFound(f"the backup has no project {project}")
+        labels = [container.Request.Labels or {} for container in found.Containers]
+        others = sorted({own[PROJECT] for own in labels if own.get(PROJECT)})
+        hint = f"it has {', '.join(others)}" if others else ""
+        raise NotFound(f"the backup has no project {project}", hint=hint)
     index.definitions = replace(
         found,
         Containers=containers,
@@ -64,8 +67,8 @@ def select_project(index: BackupIndex, project: str) -> None:
     )
     for group in index.groups:
         trees = [*group.trees, *(tree.narrow(one) for tree in group.trees for one in tree.inner)]
-        own = [one for one in trees if users & set(one.users) or (one.volume or "/") in volumes]
-        group.trees = select_outermost(own)
+        kept = [one for one in trees if users & set(one.users) or (one.volume or "/") in volumes]
+        group.trees = select_outermost(kept)
 
 
 def restore_swarm(session: BackupSession, index: BackupIndex) -> None:

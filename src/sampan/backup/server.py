@@ -73,8 +73,8 @@ def check_guards(index: BackupIndex, engine: EngineData) -> None:
     lacking = [f'"{key}": "{saved[key]}"' for key in saved if key not in engine.server.guards]
     if lacking:
         raise Conflict(
-            f"nothing was restored or started: the saved engine had {' and '.join(lacking)}, "
-            "and this one hasn't",
+            "no data was restored, and nothing started: the saved engine had "
+            f"{' and '.join(lacking)}, and this one hasn't",
             hint=f"put that into {engine.server.config_file} and restart the engine, "
             "or restore with --unguarded",
         )

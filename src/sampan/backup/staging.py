@@ -31,11 +31,17 @@ class NoRoomForFiles(Unavailable):
     """The files don't fit on the disk."""
 
 
+class NotInBackup(NotFound):
+    def __init__(self, name: str) -> None:
+        hint = "`sampan backup files` lists what it has"
+        super().__init__(f"the backup doesn't have {name}", hint=hint)
+
+
 def fetch_trees(
     session: BackupSession, wanted: Sequence[tuple[SavedTree, Path]], reached: Collection[str]
 ) -> list[Path]:
     """Restore each tree near its target but outside the `reached` folders, and return their
-    places. Raises NoRoomForFiles beforehand if they don't fit, and NotFound.
+    places. Raises NoRoomForFiles beforehand if they don't fit, and NotInBackup.
     """
     stages: dict[Path, list[SavedTree]] = {}
     places = []
@@ -50,8 +56,7 @@ def fetch_trees(
         _fetch(session, stage, token, trees)
     for (tree, _), place in zip(wanted, places, strict=True):
         if not os.path.lexists(place):
-            hint = "`sampan backup files` lists what it has"
-            raise NotFound(f"the backup doesn't have {tree.title}", hint=hint)
+            raise NotInBackup(tree.title)
     return places
 
 

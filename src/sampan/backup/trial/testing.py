@@ -38,6 +38,8 @@ class RestoreTrial:
         session.steps.total = len(circles) + 1
         for circle in circles:
             self._try_circle(circle, self._list_running(circle))
+        for name in index.swarm_services:
+            self._note_untested(f"service {name}", "only the swarm can start its tasks")
         session.steps.begin("Checking the dumps and the repository")
         for name, snapshot in index.dumps.items():
             with session.attempt(f"the dump of {name}"):

@@ -30,6 +30,7 @@ from sampan.errors import Unavailable
 from sampan.lib.go.gotime import now_ns
 from sampan.lib.labels import BACKUP_DUMP, BACKUP_TRIAL, read_labels
 from sampan.lib.structs import Collaborator
+from sampan.lib.web.url_secrets import hide_credentials
 from sampan.wire.recorder.records import Advice
 
 _ANSWER_S = 10
@@ -59,6 +60,7 @@ class BackupStatus(Struct, frozen=True):
     runs: list[BackupRun]
     unsaved: list[UnsavedData]
     is_known: bool = True
+    repository: str = ""  # without a login
 
 
 class BackupCoverage(Collaborator, kw_only=True):
@@ -146,6 +148,7 @@ class BackupCoverage(Collaborator, kw_only=True):
             state.runs,
             unsaved,
             is_known,
+            hide_credentials(settings.repository),
         )
 
 

@@ -68,7 +68,7 @@ class BackupResults(ContainerVerb, kw_only=True):
                 state.tests = dict(list(state.tests.items())[-_RUNS_KEPT:])
             await self.add(kind, "failed" if error else "passed", backup, error)
         else:
-            state.failure = error
+            state.failure = "" if outcome.is_complete else error
             if backup:
                 state.saved = outcome.saved
                 state.unsaved = outcome.unsaved
