@@ -148,6 +148,7 @@ def lose(turn):
     words = ("sampan", "restore", "--from", *server.repository, "--backup", saved.name)
     is_done, _ = turn.run(*words)
     is_mixed = turn.is_beside("up update down undo")
+    year.has_begun_deaf = is_mixed
     if not is_done and turn.has_rival and not turn.is_beside("lose"):
         turn.await_other()
         with year.restarting:

@@ -56,6 +56,7 @@ class Year:
         self.is_port_allowed = False
         self.is_undo_due = False
         self.is_testable = False
+        self.has_begun_deaf = False  # a problem may have begun before the receiver was restored
         self.is_aged = False  # the clock was far ahead, so lifetimes may have ended
         self.clock_set_s = 0
         self.clock_checked_s = 0
@@ -172,17 +173,20 @@ class Year:
         """
         problems = defaultdict(list)
         unresolved = set()
+        heard = set()
         messages = {message["id"]: message for message in list(self.server.inbox.messages)}
         for message in messages.values():
             subject = message["subject"].replace(ALIASES[NOTES], NOTES)
             if not self.heeds(subject) or ": still open: " in message["title"]:
                 continue
             if message["event"] == "resolved":
-                assert subject in unresolved, f"an alert has one end: {message}"
-                unresolved.remove(subject)
+                is_untold = self.has_begun_deaf and subject not in heard
+                assert subject in unresolved or is_untold, f"an alert has one end: {message}"
+                unresolved.discard(subject)
             elif message["event"] == "problem":
                 problems[subject].append(message["text"].partition("\n")[0])
                 unresolved.add(subject)
+            heard.add(subject)
         return problems, unresolved
 
 
