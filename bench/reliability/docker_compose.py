@@ -117,9 +117,13 @@ def measure(server, deploys, migration_s):
     return outcome
 
 
-def main(deploys, migration_s="12"):
+def deploy_with_compose(deploys, migration_s="12"):
     with WebServer().running() as server, server.running_authority():
-        outcome = measure(server, int(deploys), migration_s)
+        return measure(server, deploys, migration_s)
+
+
+def main(deploys, migration_s="12"):
+    outcome = deploy_with_compose(int(deploys), migration_s)
     sys.stdout.write(f"{dict(outcome.figures)}\nfaults: {outcome.faults[:20]}\n")
     return bool(outcome.faults)
 

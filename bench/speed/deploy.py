@@ -16,6 +16,7 @@ import queue
 import shlex
 import shutil
 import socket
+import statistics
 import subprocess
 import sys
 import tempfile
@@ -35,6 +36,8 @@ from programs import CONDA, program
 
 SERVER, LAPTOP = "198.18.61.1", "198.18.61.2"
 DELAY_S = 0.025  # in each direction
+GOAL = 0.5  # of Docker's time
+MOST_BYTES = 1_000_000  # that a deploy of one changed line may send
 ACCOUNT_ID = 61061
 PORTS = {"sampan": 8001, "dockerd": 8002}
 DOCKERFILE = f"""FROM {microblog.IMAGE}
@@ -197,21 +200,37 @@ class Site:
 
 
 def compare(sites, relay, rounds):
-    """Yield the lines of the comparison."""
+    """Print the comparison, and return the goals that were missed."""
     times = {name: [] for name in sites}
-    costs = {}
+    logins = dict.fromkeys(sites, 0)
+    sent_bytes = dict.fromkeys(sites, 0)
     for site in sites.values():
         site.deploy("first")
     for number in range(rounds):
         for name in order(list(sites), number):
-            logins = sites[name].laptop.count_logins()
+            site = sites[name]
+            before = site.laptop.count_logins()
             relay.sent_bytes = 0
-            times[name].append(sites[name].deploy(f"round {number}"))
-            logins = sites[name].laptop.count_logins() - logins
-            costs[name] = f"{logins} logins, {relay.sent_bytes // 1000} kB sent"
-    for name in sites:
-        yield f"{name:8} {seconds(times[name])}; {costs[name]}"
-    yield f"ratio    {ratio(times['sampan'], times['dockerd'])}"
+            times[name].append(site.deploy(f"round {number}"))
+            logins[name] = max(logins[name], site.laptop.count_logins() - before)
+            sent_bytes[name] = max(sent_bytes[name], relay.sent_bytes)
+    ours = times["sampan"]
+    theirs = times["dockerd"]
+    rows = [
+        ("a deploy over ssh", "Sampan", "Docker", "goal"),
+        ("---",) * 4,
+        ("until the new version answers", seconds(ours), seconds(theirs), ""),
+        ("to Docker's time", ratio(ours, theirs), "", GOAL),
+        ("logins", logins["sampan"], logins["dockerd"], 1),
+        ("bytes sent", sent_bytes["sampan"], sent_bytes["dockerd"], MOST_BYTES),
+    ]
+    sys.stdout.writelines(f"| {' | '.join(map(str, row))} |\n" for row in rows)
+    share = statistics.median(own / other for own, other in zip(ours, theirs, strict=True))
+    outcome = Outcome()
+    outcome.check(share <= GOAL, "the deploy is too slow")
+    outcome.check(logins["sampan"] == 1, "the deploy has not one login")
+    outcome.check(sent_bytes["sampan"] < MOST_BYTES, "the deploy sends too much")
+    return outcome.faults
 
 
 def check_changes(site):
@@ -261,16 +280,17 @@ def main():
         laptop = Laptop(stack, home, sshd)
         relay = Relay(sshd.port)
         sites = {}
-        theirs = partial(
-            dockerd, "--default-runtime", "runc"
-        )  # crun fails at `:ro` on some kernels
+        # crun fails at `:ro` on some kernels.
+        theirs = partial(dockerd, "--default-runtime", "runc")
         for name, start in (("dockerd", theirs), ("sampan", sampan)):
             engine = stack.enter_context(start("--group", "sampan"))
             engine.home.chmod(0o711)
-            subprocess.run([docker_cli(), "-H", engine.host, "load", "-qi", image], check=True)
+            loading = [docker_cli(), "-H", engine.host, "load", "-qi", image]
+            subprocess.run(loading, check=True, stdout=subprocess.DEVNULL)
             sites[name] = Site(laptop, name, engine.host)
-        sys.stdout.writelines(f"{line}\n" for line in compare(sites, relay, options.rounds))
+        missed = compare(sites, relay, options.rounds)
         outcome = check_changes(sites["sampan"])
+    outcome.faults[:0] = missed
     sys.stdout.write(f"{dict(outcome.figures)}\nfaults: {outcome.faults[:20]}\n")
     return bool(outcome.faults)
 

@@ -64,7 +64,7 @@ class SshTunnel:
         if not ask_ssh(*control, "-O", "forward", "-L", sockets, "engine"):
             return False
         try:
-            stream = SocketStream(self._connect())
+            stream = self.dial()  # the spare connections open during the ping
         except OSError:
             return False
         try:

@@ -52,7 +52,6 @@ from sampan.server.compose_updates import ComposeUpdateRoutes
 from sampan.server.restricted.routes import make_socket_routes
 from sampan.server.routers.events import EventArchive, EventsRouter
 from sampan.server.routers.system import SystemRouter
-from sampan.server.routes import EngineRoute
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
@@ -141,8 +140,10 @@ class Daemon:
             list_devices=lambda: workers.run(containers.additions.list_devices),
         )
         routes = [*system.routes(), *EventsRouter(core.events, self._archive).routes()]
+        self._compose = _make_compose_routes(core, containers)
+        routes += self._compose.wrap(containers.make_routes())
         self.server = ApiServer(
-            [*routes, *_make_container_routes(core, containers), *make_socket_routes(host_sockets)],
+            [*routes, *make_socket_routes(host_sockets)],
             more_follow=True,
             experimental=config.experimental,
             observe=metrics.observe if metrics else None,
@@ -168,7 +169,7 @@ class Daemon:
         self._rest.reconfigure(self._config)  # it may have been reloaded meanwhile
         await self._rest.backups.start(self.server.listen)
         await self._swarm.start()
-        self.server.add(self._rest.routes)
+        self.server.add(self._compose.wrap(self._rest.routes))
         self._is_complete.set()
 
     async def _pull(self, name: Reference) -> None:
@@ -324,8 +325,7 @@ def _encode_list(values: Sequence[str]) -> str:
     return json.dumps(list(values), separators=(",", ":"))
 
 
-def _make_container_routes(core: Core, containers: ContainerWiring) -> list[EngineRoute]:
+def _make_compose_routes(core: Core, containers: ContainerWiring) -> ComposeUpdateRoutes:
     renamer = Renamer(**core.shared, networking=containers.replacer.handover.networking)
     updates = ComposeUpdates(**core.shared, replacer=containers.replacer, renamer=renamer)
-    wrapper = ComposeUpdateRoutes(updates=updates, lister=containers.lister)
-    return wrapper.wrap(containers.make_routes())
+    return ComposeUpdateRoutes(updates=updates, lister=containers.lister)

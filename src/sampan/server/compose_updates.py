@@ -19,13 +19,15 @@ from sampan.lib.structs import Collaborator
 from sampan.server.call import EngineCall
 from sampan.server.old_creation import adapt_request
 from sampan.server.routes import EngineRoute, Handler
+from sampan.wire.container_views import ContainerSummary
 from sampan.wire.containers import CreateRequest
 from sampan.wire.versions import ApiVersion
 
 _OWN_AGENT = "Sampan-Client/"  # asks for updates by name, and means its recreations
 _ALL_NETWORKS_SINCE = ApiVersion(1, 44)  # before, Compose connects them in calls of their own
 _PROJECT_FILTER = f"{COMPOSE}project="
-_STARTS_FILTER = f"{COMPOSE}oneoff=False"
+_STARTS_FILTER = f"{COMPOSE}oneoff=False"  # of the list from which Compose starts containers
+_HASH = f"{COMPOSE}config-hash"  # also the filter of the list that `up` compares with its file
 
 _Wrapper = Callable[[Handler, EngineCall], Awaitable[web.StreamResponse]]
 
@@ -42,6 +44,7 @@ class ComposeUpdateRoutes(Collaborator, kw_only=True):
             "DELETE /containers/{id:.*}": partial(self._skip, ComposeStep.REMOVED),
             "POST /containers/{id}/rename": partial(self._skip, ComposeStep.RENAMED),
             "POST /containers/{id}/start": self._start,
+            "PUT /containers/{id}/archive": self._copy,
             "POST /containers/{id}/wait": _pass_on,
             "GET /containers/{id:.*}/json": _pass_on,
             "POST /exec/{id}/start": _pass_on,
@@ -87,8 +90,10 @@ class ComposeUpdateRoutes(Collaborator, kw_only=True):
             warning = f"{old.name} is recreated without a rolling update: {obstacle}"
             return call.reply({"Id": made.id, "Warnings": [*made.warnings, warning]}, status=201)
         with self.updates.hearing(old.project, agent):
-            new_id = await self.updates.create(old, request, call.text("platform") or None, agent)
-        return call.reply({"Id": new_id, "Warnings": []}, status=201)
+            made = await self.updates.create(old, request, call.text("platform") or None, agent)
+        if call.gone.done():
+            self.updates.abandon(made.id)
+        return call.reply({"Id": made.id, "Warnings": list(made.warnings)}, status=201)
 
     async def _skip(self, step: ComposeStep, real: Handler, call: EngineCall) -> web.StreamResponse:
         if self.updates.skip_call(step, call.subject, _read_agent(call), call.text("name")):
@@ -100,6 +105,10 @@ class ComposeUpdateRoutes(Collaborator, kw_only=True):
             return call.empty()
         return await real(call)
 
+    async def _copy(self, real: Handler, call: EngineCall) -> web.StreamResponse:
+        self.updates.check_not_dropped(call.params["id"])  # secrets are copied before the start
+        return await real(call)
+
     async def _attach(self, real: Handler, call: EngineCall) -> web.StreamResponse:
         if self.updates.waiting and not call.is_restricted:
             self.updates.note_attach(call.subject, _read_agent(call))
@@ -107,19 +116,30 @@ class ComposeUpdateRoutes(Collaborator, kw_only=True):
 
     async def _list(self, real: Handler, call: EngineCall) -> web.StreamResponse:
         agent = _read_agent(call)
-        for label in call.filters().get("label"):
-            if label.startswith(_PROJECT_FILTER):
-                await self.updates.recreate_attached(label.removeprefix(_PROJECT_FILTER), agent)
-        project = _read_starting_project(call)
+        filters = call.filters()
+        labels = set(filters.get("label"))
+        project = _read_project(labels)
         if not project:
             return await real(call)
-        self.updates.check_not_dropped(project, agent)
-        successors = self.updates.list_successors(project, agent)
-        if not successors:
+        await self.updates.recreate_attached(project, agent)
+        labels.remove(_PROJECT_FILTER + project)
+        is_whole = call.flag("all") and len(filters.values) == 1
+        if not is_whole or labels not in ({_STARTS_FILTER}, {_HASH}):
             return await real(call)
-        rows = await self.lister.rows(call.filters(), everything=True)
-        shown = [_show_successor(row, successors.get(row.container.id)) for row in rows]
-        return call.reply(list(map(summarise_row, shown)))
+        if labels == {_STARTS_FILTER}:
+            self.updates.note_listed(project, agent)
+        pending = self.updates.list_pending(project, agent)
+        if not pending:
+            return await real(call)
+        summaries = []
+        for row in await self.lister.rows(filters, everything=True):
+            if row.container.id not in pending:
+                summaries.append(summarise_row(row))
+            elif labels == {_HASH}:
+                summaries.append(_show_outdated(row))
+            else:
+                summaries.append(_show_successor(row, pending[row.container.id]))
+        return call.reply(summaries)
 
 
 async def _pass_on(real: Handler, call: EngineCall) -> web.StreamResponse:
@@ -130,19 +150,19 @@ def _read_agent(call: EngineCall) -> str:
     return call.request.headers.get("User-Agent", "")
 
 
-def _read_starting_project(call: EngineCall) -> str:
-    """Return the project if this is the list from which Compose starts containers, else ""."""
-    filters = call.filters()
-    labels = sorted(filters.get("label"))
-    if not call.flag("all") or len(filters.values) != 1 or len(labels) != 2:
-        return ""
-    if labels[0] != _STARTS_FILTER or not labels[1].startswith(_PROJECT_FILTER):
-        return ""
-    return labels[1].removeprefix(_PROJECT_FILTER)
+def _read_project(label_filters: Iterable[str]) -> str:
+    for label in label_filters:
+        if label.startswith(_PROJECT_FILTER):
+            return label.removeprefix(_PROJECT_FILTER)
+    return ""
 
 
-def _show_successor(row: ContainerRow, new: Container | None) -> ContainerRow:
-    if new is None:
-        return row
+def _show_successor(row: ContainerRow, new: Container) -> ContainerSummary:
     named = replace(new, name=row.container.name)
-    return ContainerRow(container=named, image=new.image_name, names=row.names, status="Created")
+    shown = ContainerRow(container=named, image=new.image_name, names=row.names, status="Created")
+    return summarise_row(shown)
+
+
+def _show_outdated(row: ContainerRow) -> ContainerSummary:
+    """Return the container's summary with a hash that no Compose file has."""
+    return replace(summarise_row(row), Labels={**row.container.labels, _HASH: "outdated"})

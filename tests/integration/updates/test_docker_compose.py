@@ -2,6 +2,7 @@
 
 import json
 import os
+import socket
 import subprocess
 from contextlib import closing, contextmanager
 
@@ -128,7 +129,7 @@ def test_after_a_failed_migration_the_old_version_serves_and_each_command_is_rea
         shop.run(compose, "unmigrated", "up", "-d", status=1)
         assert shop.run(compose, "1", "ps", "-q", "web").split() == [first]
         shop.run(compose, "1", "up", "-d")  # must not start the abandoned release
-        assert shop.engine.inspect("shop-web-1")["Id"] == first
+        assert shop.engine.docker("exec", "shop-web-1", "cat", "/data/last").stdout == "1\n"
         shop.run(compose, "2", "up", "-d")
         assert shop.ask() == "2"
     shop.run(compose, "unmigrated", "up", "-d", status=1)
@@ -190,10 +191,49 @@ def test_start_refuses_when_the_created_version_was_dropped(shop, compose):
     shop.run(compose, "1", "up", "-d")
     shop.run(compose, "2", "create")
     shop.run(compose, "2", "stop")
-    assert "docker compose up -d" in shop.run(compose, "2", "start", status=1)
-    assert shop.engine.read_state("shop-migrate-1")["Status"] == "created"
+    for _ in range(2):
+        assert "docker compose up -d" in shop.run(compose, "2", "start", status=1)
+    shop.run(compose, "2", "up", "-d", "migrate")
+    assert shop.engine.read_state("shop-web-1")["Status"] == "exited"
     shop.run(compose, "2", "up", "-d")
     assert shop.ask() == "2"
+
+
+@pytest.mark.parametrize("compose", BOTH, ids=lambda path: path.parent.name)
+def test_after_create_up_follows_its_own_file_and_start_the_created_one(shop, compose):
+    def read_version():
+        return shop.engine.docker("exec", "shop-web-1", "cat", "/data/last").stdout.strip()
+
+    shop.define(depends_on={})
+    shop.run(compose, "1", "up", "-d", "web")
+    shop.run(compose, "2", "create", "web")
+    shop.run(compose, "1", "up", "-d", "web")
+    assert read_version() == "1"
+    shop.run(compose, "3", "create", "web")
+    shop.run(compose, "3", "run", "--rm", "migrate", "true")
+    shop.run(compose, "3", "up", "-d", "migrate")
+    shop.run(compose, "3", "start", "web")
+    assert read_version() == "3"
+
+
+def test_a_stop_is_real_after_compose_has_left_during_its_create(shop):
+    shop.run(COMPOSE_2, "1", "up", "-d")
+    old = shop.engine.inspect("shop-web-1")
+    labels = old["Config"]["Labels"] | {"com.docker.compose.replace": "web-1"}
+    body = json.dumps({"Image": "busybox", "Cmd": ["true"], "Labels": labels})
+    with closing(shop.engine.http()) as connection:
+        path = f"/containers/create?name={old['Id'][:12]}_shop-web-1"
+        connection.request("POST", path, body, {"Content-Type": "application/json"})
+        connection.sock.shutdown(socket.SHUT_WR)  # as after Ctrl-C, but we hear of the end
+        assert connection.getresponse().status == 201
+    shop.engine.call("POST", "/containers/shop-web-1/stop")
+    assert shop.engine.read_state("shop-web-1")["Status"] == "exited"
+
+
+def test_compose_prints_the_warnings_about_the_new_container(shop):
+    shop.run(COMPOSE_2, "1", "up", "-d")
+    shop.define(labels=ROLLING | {"org.sampan.update.drian": "1m"})
+    assert "drian" in shop.run(COMPOSE_2, "1", "create")
 
 
 def test_a_second_up_says_that_an_update_is_running(shop):

@@ -12,6 +12,10 @@ Only the program that created the successor gets such answers. Every other call 
 stop or removal calls the update off. So does Compose's silence. Nothing here is stored: the next
 daemon undoes a successor that hasn't started.
 
+From the rename until its start the successor is *pending*, even after it was dropped: Compose takes
+it for the service's container. So a later `up` sees the old container as outdated, and creates anew
+from its own file. A later `start` starts the successor, or is refused if that was dropped.
+
 In the foreground, Compose attaches to the old container and takes its end for the service's. Then
 the calls that were only answered are done after all, before Compose's next list.
 """
@@ -24,7 +28,9 @@ from enum import IntEnum
 from functools import partial
 
 from msgspec import Struct, field
+from msgspec.structs import replace
 
+from sampan.engine.containers.create.create import CreatedContainer
 from sampan.engine.containers.create.validate import parse_container_mode
 from sampan.engine.containers.record import Container
 from sampan.engine.containers.run.rename import Renamer
@@ -52,8 +58,10 @@ class ComposeStep(IntEnum):
     REMOVED = 2
     RENAMED = 3
     LISTED = 4  # Compose has learnt whom to start
-    STARTING = 5  # it starts other containers; a later `up` must not take this one over
-    STARTED = 6
+    STARTED = 5
+
+
+_PENDING = frozenset({ComposeStep.RENAMED, ComposeStep.LISTED})
 
 
 class WaitingUpdate(Struct, kw_only=True):
@@ -64,8 +72,8 @@ class WaitingUpdate(Struct, kw_only=True):
     heard_s: float = field(default_factory=time.monotonic)
     open_calls: int = 0
     step: ComposeStep = ComposeStep.CREATED
-    new_id: ContainerId | None = None
-    is_superseded: bool = False
+    new: Container | None = None  # as it was created
+    is_abandoned: bool = False  # by a client that has left, or has created another
     is_attached: bool = False  # Compose runs in the foreground
     failure: Exception | None = None
     created: asyncio.Event = field(default_factory=asyncio.Event)  # also set after a failure
@@ -77,7 +85,7 @@ class ComposeUpdates(ContainerVerb, kw_only=True):
     replacer: Replacer
     renamer: Renamer
     waiting: dict[ContainerId, WaitingUpdate] = field(default_factory=dict)  # by the old one's id
-    dropped: dict[ContainerId, WaitingUpdate] = field(default_factory=dict)  # by `create` alone
+    dropped: dict[ContainerId, WaitingUpdate] = field(default_factory=dict)  # pending, but undone
     _creating: dict[str, asyncio.Lock] = field(default_factory=dict)  # by project
 
     def check_not_updating(self, name: str) -> None:
@@ -119,28 +127,33 @@ class ComposeUpdates(ContainerVerb, kw_only=True):
 
     async def create(
         self, old: Container, request: CreateRequest, platform: str | None, agent: str
-    ) -> ContainerId:
+    ) -> CreatedContainer:
         """Create the successor, whose update then waits for its start. Raises as a creation."""
+        # Compose names the volumes that it wants carried over.
+        options = ReplaceOptions(platform=platform, renew_volumes=True)
+        planned, _ = await self.replacer.plan(old, request, options)
         async with self._creating.setdefault(old.project, asyncio.Lock()):
             if earlier := self.waiting.get(old.id):
                 if earlier.step is ComposeStep.STARTED:
                     raise _refuse_second(old.name)
-                earlier.is_superseded = True
+                earlier.is_abandoned = True
                 await earlier.settled.wait()
             self.dropped.pop(old.id, None)
             await self._note_change(old, request, agent)
             update = self.waiting[old.id] = WaitingUpdate(old=old, agent=agent)
-            options = ReplaceOptions(
-                platform=platform,
-                renew_volumes=True,  # Compose names the volumes that it wants carried over
-                listener=partial(self._hear_stage, update, request, platform),
-            )
+            listener = partial(self._hear_stage, update, request, platform)
+            options = replace(options, listener=listener)
             self.background.spawn(self._run(update, request, options), what=f"update {old.name}")
             await update.created.wait()
         if update.failure is not None:
             raise update.failure
-        assert update.new_id is not None
-        return update.new_id
+        assert update.new is not None
+        return CreatedContainer(update.new.id, planned.warnings)
+
+    def abandon(self, new_id: ContainerId) -> None:
+        """Undo an update whose client has left: its next stop belongs to another command."""
+        if update := self._find_update(new_id, is_new=True):
+            update.is_abandoned = True
 
     async def _note_change(self, old: Container, request: CreateRequest, agent: str) -> None:
         """Enter the container into the history, in one change with the others of this `up`."""
@@ -185,13 +198,14 @@ class ComposeUpdates(ContainerVerb, kw_only=True):
         _detail: str,
     ) -> None:
         if stage == "created":
-            update.new_id = container.id
+            update.new = container
             update.heard_s = time.monotonic()
             update.created.set()
             try:
                 await self._await_start(update, container)
             except Conflict:
-                self._note_drop(update)
+                if update.step in _PENDING and not update.is_abandoned:
+                    self.dropped[update.old.id] = update
                 raise
             if update.is_attached:
                 await self._recreate(update.old, container, request, platform)
@@ -199,26 +213,14 @@ class ComposeUpdates(ContainerVerb, kw_only=True):
         elif stage == "switched":
             self._settle(update)
 
-    def _note_drop(self, update: WaitingUpdate) -> None:
-        """Remember an update that Compose has created and never set out to start."""
-        for identifier in [old_id for old_id in self.dropped if old_id not in self.registry]:
-            del self.dropped[identifier]
-        if update.step is ComposeStep.RENAMED and not update.is_superseded:
-            self.dropped[update.old.id] = update
-
-    def check_not_dropped(self, project: str, agent: str) -> None:
-        """Raise Conflict, once, if Compose would start an old container for one that it created."""
-        names = []
-        for old_id, update in list(self.dropped.items()):
-            if update.agent == agent and update.old.project == project:
-                del self.dropped[old_id]
-                if old_id in self.registry:
-                    names.append(update.old.name)
-        if names:
-            raise Conflict(
-                f"nothing was started: the new version of {', '.join(names)} was created earlier, "
-                "and was dropped since no start followed; run `docker compose up -d` now"
-            )
+    def check_not_dropped(self, text: str) -> None:
+        """Raise Conflict if this is the id of a successor that was dropped before its start."""
+        for update in self.dropped.values():
+            if update.new and update.new.id == text:
+                raise Conflict(
+                    f"the new version of {update.old.name} was dropped, as no start followed its "
+                    "creation in time: run `docker compose up -d`"
+                )
 
     def note_attach(self, text: str, agent: str) -> None:
         """Note that Compose attaches to a container which it believes to have removed."""
@@ -254,9 +256,8 @@ class ComposeUpdates(ContainerVerb, kw_only=True):
         while not update.started.is_set():
             check_wanted(new.id, self.registry)
             now_s = time.monotonic()
-            if update.is_superseded:
-                raise Conflict("Docker Compose created another container before it started this")
-            if now_s > deadline_s or (not update.open_calls and now_s > update.heard_s + SILENCE_S):
+            is_silent = not update.open_calls and now_s > update.heard_s + SILENCE_S
+            if update.is_abandoned or is_silent or now_s > deadline_s:
                 raise Conflict("Docker Compose didn't start the new container")
             with suppress(TimeoutError):
                 async with asyncio.timeout(_LOOK_S):
@@ -267,29 +268,36 @@ class ComposeUpdates(ContainerVerb, kw_only=True):
         update = self._find_update(text, is_new=step is ComposeStep.RENAMED)
         if update is None or update.agent != agent or update.step != step - 1:
             return False
+        if update.new is None or update.is_abandoned:
+            return False
         if step is ComposeStep.RENAMED and new_name.removeprefix("/") != update.old.name:
             return False
         update.step = step
         return True
 
-    def list_successors(self, project: str, agent: str) -> Mapping[ContainerId, Container]:
-        """Return the successors that Compose is to start, by the old containers' ids."""
+    def list_pending(self, project: str, agent: str) -> Mapping[ContainerId, Container]:
+        """Return the successors that Compose has yet to start, by the old containers' ids."""
+        for old_id in [old_id for old_id in self.dropped if old_id not in self.registry]:
+            del self.dropped[old_id]
         successors = {}
-        for update in self._list_of(project, agent):
-            new = self.registry.find(update.new_id) if update.new_id else None
-            if new and update.step in {ComposeStep.RENAMED, ComposeStep.LISTED}:
-                update.step = ComposeStep.LISTED
-                successors[update.old.id] = new
+        for update in (*self.dropped.values(), *self.waiting.values()):
+            is_own = update.agent == agent and update.old.project == project
+            if is_own and update.new and update.step in _PENDING:
+                successors[update.old.id] = update.new
         return successors
+
+    def note_listed(self, project: str, agent: str) -> None:
+        """Note that Compose has learnt whom to start."""
+        for update in self._list_of(project, agent):
+            if update.step is ComposeStep.RENAMED:
+                update.step = ComposeStep.LISTED
 
     async def start(self, text: str, agent: str) -> bool:
         """Carry out the update of a successor, and return True; False for other containers.
 
-        Raises ReplaceFailed or UpdateCalledOff after an undo.
+        Raises ReplaceFailed or UpdateCalledOff after an undo, and Conflict after a drop.
         """
-        for sibling in self._list_of(self.find_project(text), agent):
-            if sibling.step is ComposeStep.LISTED:
-                sibling.step = ComposeStep.STARTING
+        self.check_not_dropped(text)
         update = self._find_update(text, is_new=True)
         if update is None or update.agent != agent or update.step < ComposeStep.RENAMED:
             return False
@@ -327,7 +335,8 @@ class ComposeUpdates(ContainerVerb, kw_only=True):
     def _find_update(self, text: str, *, is_new: bool) -> WaitingUpdate | None:
         container = self._find_container(text)
         for update in self.waiting.values():
-            if container and container.id == (update.new_id if is_new else update.old.id):
+            half = update.new if is_new else update.old
+            if container and half and container.id == half.id:
                 return update
         return None
 
