@@ -247,7 +247,7 @@ class EngineApi:
     # The engine
 
     def describe_files(self, paths: Sequence[str], containers: Sequence[str]) -> Json | None:
-        """Return the `Absent` paths and the containers' `Copies`; None if the engine can't tell."""
+        """Return `Absent` paths, `Copies` and `Stale` mounts; None if the engine can't tell."""
         if not self.client.has(PROJECT_FILES):
             return None
         query = [("path", path) for path in paths]

@@ -1,45 +1,84 @@
 """Facts about files, from which a Compose client decides what to send and what to replace.
 
 The client may be on another machine, so it asks which paths exist here. It also compares its
-secrets and configs with the copies in the containers.
+secrets and configs with the copies in the containers. A mounted file needs no such comparison,
+unless an editor or git has put another in its place: the mount stays with the former one.
 """
 
 import hashlib
 import os
+import stat
 from collections.abc import Sequence
+from contextlib import suppress
+from pathlib import Path
 
 from sampan.engine.containers.io import injected
+from sampan.engine.containers.record import Container, MountPoint
 from sampan.engine.containers.verb import ContainerVerb
+from sampan.linux.beneath import open_beneath
 from sampan.wire.codec import Wire
 
 
 class FileFacts(Wire, frozen=True, kw_only=True):
     """`Absent` paths are missing or empty folders. `Copies` has the SHA-256 of each injected
-    file, by container and path; a file that isn't listed is unknown.
+    file, by container and path; a file that isn't listed is unknown. `Stale` has the targets of
+    the read-only mounts in which a container sees another content than the file has now.
     """
 
     Absent: list[str]
     Copies: dict[str, dict[str, str]]
+    Stale: dict[str, list[str]]
 
 
 async def describe_files(
     verb: ContainerVerb, paths: Sequence[str], containers: Sequence[str]
 ) -> FileFacts:
     """Return the facts about these paths, and about those of the containers that exist."""
-    homes = {
-        text: verb.paths.home(container.id)
-        for text in containers
-        if (container := verb.registry.find(text))
-    }
+    known = {text: container for text in containers if (container := verb.registry.find(text))}
 
     def read() -> FileFacts:
         copies = {}
-        for text, home in homes.items():
-            files = injected.read_files(home)
+        stale = {}
+        for text, container in known.items():
+            files = injected.read_files(verb.paths.home(container.id))
             copies[text] = {file.Path: hashlib.sha256(file.Content).hexdigest() for file in files}
-        return FileFacts(Absent=list(filter(_is_absent, paths)), Copies=copies)
+            stale[text] = _list_stale(container)
+        return FileFacts(Absent=list(filter(_is_absent, paths)), Copies=copies, Stale=stale)
 
     return await verb.workers.run(read)
+
+
+def _list_stale(container: Container) -> list[str]:
+    targets = []
+    for mount in container.mounts:
+        if container.state.pid and mount.type == "bind" and not mount.rw:
+            with suppress(OSError):  # unknown: it has ended, or its runtime hides its files
+                if _is_stale(container.state.pid, mount):
+                    targets.append(mount.destination)
+    return targets
+
+
+def _is_stale(pid: int, mount: MountPoint) -> bool:
+    descriptor = open_beneath(Path(f"/proc/{pid}/root"), mount.destination, os.O_PATH)
+    try:
+        seen = os.fstat(descriptor)
+        present = Path(mount.source).stat()
+        if not (stat.S_ISREG(seen.st_mode) and stat.S_ISREG(present.st_mode)):
+            return False
+        if seen.st_dev != present.st_dev:  # the process may have changed its root
+            return False
+        if seen.st_ino == present.st_ino:
+            return False
+        if seen.st_size != present.st_size:
+            return True
+        return _hash_file(f"/proc/self/fd/{descriptor}") != _hash_file(mount.source)
+    finally:
+        os.close(descriptor)
+
+
+def _hash_file(path: str) -> bytes:
+    with Path(path).open("rb") as file:
+        return hashlib.file_digest(file, "sha256").digest()
 
 
 def _is_absent(path: str) -> bool:

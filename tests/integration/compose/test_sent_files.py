@@ -132,3 +132,30 @@ def test_a_changed_secret_or_inline_config_is_applied(project):
     before = project.ids()
     assert apply(CONF="b") == "secondb"  # without the variable nothing is known to differ
     assert project.ids() == before
+
+
+def test_a_secret_or_config_whose_file_was_replaced_is_applied(project, tmp_path):
+    def save(name, text):
+        """Save a file as git and most editors do."""
+        (tmp_path / "draft").write_text(text)
+        (tmp_path / "draft").rename(tmp_path / name)
+
+    def apply():
+        project.run("up", "-d")
+        return project.run("exec", "-T", "web", "cat", "/run/secrets/pw", "/conf").stdout
+
+    files = (
+        f"secrets: {{pw: {{file: {tmp_path}/pw}}}}\nconfigs: {{conf: {{file: {tmp_path}/conf}}}}"
+    )
+    project.define(files, web="secrets: [pw], configs: [conf]")
+    save("pw", "1")
+    save("conf", "a")
+    assert apply() == "1a"
+    before = project.ids()
+    save("pw", "1")
+    assert apply() == "1a"
+    assert project.ids() == before
+    save("pw", "2")
+    assert apply() == "2a"
+    save("conf", "bb")
+    assert apply() == "2bb"

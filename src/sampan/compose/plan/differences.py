@@ -5,7 +5,7 @@ from contextlib import suppress
 from posixpath import normpath
 
 from sampan.compose.apply.injection import encode_content, is_unset, list_injected
-from sampan.compose.apply.mounts import describe_sent_files
+from sampan.compose.apply.mounts import describe_sent_files, get_config_target, get_secret_target
 from sampan.compose.apply.references import hash_resolved_service, resolve_references
 from sampan.compose.apply.translate import name_image
 from sampan.compose.model.hashes import hash_bytes
@@ -77,6 +77,7 @@ class ContainerComparison:
             or self._compare_mounted_images(service, container)
             or self._compare_sent_files(service, container)
             or self._compare_copies(service, container)
+            or self._compare_mounted_files(service, container)
         )
 
     def _compare_shared(self, service: ComposeService) -> str:
@@ -140,6 +141,17 @@ class ContainerComparison:
                 and digest != hash_bytes(encode_content(file))
             ):
                 return f"{kind} {reference.source} changed"
+        return ""
+
+    def _compare_mounted_files(self, service: ComposeService, container: ObservedContainer) -> str:
+        """Return a reason to recreate if it still sees a secret's or config's former file."""
+        stale = self._observed.stale.get(container.id, ())
+        for secret in service.secrets:
+            if normpath(get_secret_target(secret)) in stale:
+                return f"secret {secret.source} changed"
+        for config in service.configs:
+            if normpath(get_config_target(config)) in stale:
+                return f"config {config.source} changed"
         return ""
 
     def _compare_networks(self, service: ComposeService, container: ObservedContainer) -> str:

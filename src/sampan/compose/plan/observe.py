@@ -85,6 +85,7 @@ class ObservedProject(LightRecord, frozen=True, kw_only=True):
     volumes: Mapping[str, ObservedVolume] = {}
     images: Mapping[str, ObservedImage] = {}
     copies: Mapping[str, Mapping[str, str]] = {}  # digests of injected files, by container and path
+    stale: Mapping[str, Sequence[str]] = {}  # by container, mounts of files that were replaced
     knows_files: bool = False  # the engine has said which paths it lacks
     warnings: tuple[str, ...] = ()  # about files that aren't sent
 

@@ -85,7 +85,11 @@ def observe_files(
 
         project = read_files(project, sending.mounted, sending.copied)
     observed = replace(
-        observed, copies=facts["Copies"], knows_files=True, warnings=sending.warnings
+        observed,
+        copies=facts["Copies"],
+        stale=facts["Stale"],
+        knows_files=True,
+        warnings=sending.warnings,
     )
     return project, observed
 
