@@ -139,6 +139,23 @@ def test_after_a_failed_migration_the_old_version_serves_and_each_command_is_rea
     assert shop.engine.call("GET", "/containers/json?all=1") == []
 
 
+def test_a_failed_update_calls_those_of_its_dependants_off(shop):
+    worker = {"command": "sleep 300", "labels": ROLLING, "depends_on": ["web"]}
+    shop.define({"worker": worker}, depends_on={})
+    shop.run(COMPOSE_2, "1", "up", "-d", "worker")
+    shop.run(COMPOSE_2, "bad", "up", "-d", "worker", status=1)
+    (change,) = shop.engine.call("GET", "/sampan/projects/shop/history?failed=1")
+    reasons = {failure["Service"]: failure["Reason"] for failure in change["Failed"]}
+    assert reasons.get("worker") == "the update of shop-web-1 failed"
+
+    def list_alerted():
+        problems = shop.engine.call("GET", "/sampan/status")["Problems"]
+        return {problem["Subject"] for problem in problems}
+
+    eventually(lambda: "shop/web" in list_alerted())
+    assert "shop/worker" not in list_alerted()
+
+
 def test_a_release_that_spoils_its_volume_is_undone_with_the_data(shop):
     shop.define(volumes=["data:/data"])
     shop.run(COMPOSE_2, "1", "up", "-d")

@@ -36,7 +36,7 @@ from sampan.engine.containers.record import Container
 from sampan.engine.containers.run.rename import Renamer
 from sampan.engine.containers.verb import ContainerVerb
 from sampan.engine.updates.policy import ReplacePolicy, read_policy
-from sampan.engine.updates.readiness import check_wanted
+from sampan.engine.updates.readiness import UpdateCalledOff, check_wanted
 from sampan.engine.updates.replacer import ReplaceOptions, Replacer
 from sampan.errors import Conflict, NotModified, SampanError
 from sampan.lib.ids import ContainerId, short
@@ -73,7 +73,7 @@ class WaitingUpdate(Struct, kw_only=True):
     open_calls: int = 0
     step: ComposeStep = ComposeStep.CREATED
     new: Container | None = None  # as it was created
-    is_abandoned: bool = False  # by a client that has left, or has created another
+    call_off: str = ""  # why Compose will never start it; no fault of the new version
     is_attached: bool = False  # Compose runs in the foreground
     failure: Exception | None = None
     created: asyncio.Event = field(default_factory=asyncio.Event)  # also set after a failure
@@ -136,7 +136,7 @@ class ComposeUpdates(ContainerVerb, kw_only=True):
             if earlier := self.waiting.get(old.id):
                 if earlier.step is ComposeStep.STARTED:
                     raise _refuse_second(old.name)
-                earlier.is_abandoned = True
+                earlier.call_off = "Docker Compose created another container in its place"
                 await earlier.settled.wait()
             self.dropped.pop(old.id, None)
             await self._note_change(old, request, agent)
@@ -153,7 +153,7 @@ class ComposeUpdates(ContainerVerb, kw_only=True):
     def abandon(self, new_id: ContainerId) -> None:
         """Undo an update whose client has left: its next stop belongs to another command."""
         if update := self._find_update(new_id, is_new=True):
-            update.is_abandoned = True
+            update.call_off = "Docker Compose was interrupted"
 
     async def _note_change(self, old: Container, request: CreateRequest, agent: str) -> None:
         """Enter the container into the history, in one change with the others of this `up`."""
@@ -204,7 +204,7 @@ class ComposeUpdates(ContainerVerb, kw_only=True):
             try:
                 await self._await_start(update, container)
             except Conflict:
-                if update.step in _PENDING and not update.is_abandoned:
+                if update.step in _PENDING and not update.call_off:
                     self.dropped[update.old.id] = update
                 raise
             if update.is_attached:
@@ -256,8 +256,10 @@ class ComposeUpdates(ContainerVerb, kw_only=True):
         while not update.started.is_set():
             check_wanted(new.id, self.registry)
             now_s = time.monotonic()
+            if update.call_off:
+                raise UpdateCalledOff(update.call_off)
             is_silent = not update.open_calls and now_s > update.heard_s + SILENCE_S
-            if update.is_abandoned or is_silent or now_s > deadline_s:
+            if is_silent or now_s > deadline_s:
                 raise Conflict("Docker Compose didn't start the new container")
             with suppress(TimeoutError):
                 async with asyncio.timeout(_LOOK_S):
@@ -268,7 +270,7 @@ class ComposeUpdates(ContainerVerb, kw_only=True):
         update = self._find_update(text, is_new=step is ComposeStep.RENAMED)
         if update is None or update.agent != agent or update.step != step - 1:
             return False
-        if update.new is None or update.is_abandoned:
+        if update.new is None or update.call_off:
             return False
         if step is ComposeStep.RENAMED and new_name.removeprefix("/") != update.old.name:
             return False
@@ -282,7 +284,7 @@ class ComposeUpdates(ContainerVerb, kw_only=True):
         successors = {}
         for update in (*self.dropped.values(), *self.waiting.values()):
             is_own = update.agent == agent and update.old.project == project
-            if is_own and update.new and update.step in _PENDING:
+            if is_own and update.new and update.step in _PENDING and not update.call_off:
                 successors[update.old.id] = update.new
         return successors
 
@@ -301,12 +303,23 @@ class ComposeUpdates(ContainerVerb, kw_only=True):
         update = self._find_update(text, is_new=True)
         if update is None or update.agent != agent or update.step < ComposeStep.RENAMED:
             return False
-        update.step = ComposeStep.STARTED
-        update.started.set()
+        if not update.call_off:
+            update.step = ComposeStep.STARTED
+            update.started.set()
         await update.settled.wait()
         if update.failure is not None:
+            await self._call_off_siblings(update)
             raise update.failure
         return True
+
+    async def _call_off_siblings(self, failed: WaitingUpdate) -> None:
+        """Undo the updates that wait for the same `up`, which ends at its first failure."""
+        updates = self._list_of(failed.old.project, failed.agent)
+        siblings = [update for update in updates if update.step is ComposeStep.LISTED]
+        for sibling in siblings:
+            sibling.call_off = sibling.call_off or f"the update of {failed.old.name} failed"
+        for sibling in siblings:
+            await sibling.settled.wait()
 
     @contextmanager
     def hearing(self, project: str | None, agent: str) -> Iterator[None]:

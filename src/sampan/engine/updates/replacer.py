@@ -34,7 +34,12 @@ from sampan.engine.updates.handover import ContainerHandover
 from sampan.engine.updates.history import ProjectHistories
 from sampan.engine.updates.outcomes import name_version
 from sampan.engine.updates.policy import explain_stop_first, read_policy
-from sampan.engine.updates.readiness import ReadinessWatch, check_wanted, list_listening
+from sampan.engine.updates.readiness import (
+    ReadinessWatch,
+    UpdateCalledOff,
+    check_wanted,
+    list_listening,
+)
 from sampan.engine.updates.undo import UpdateUndo, quote_log
 from sampan.errors import (
     Conflict,
@@ -160,7 +165,9 @@ class Replacer(ContainerVerb, kw_only=True):
             if not isinstance(error, SampanError | OSError):
                 log.exception("update broke off id=%s", old_id)
             reason = SystemFailed(error).message if isinstance(error, OSError) else str(error)
-            raise await self.undoer.undo(new, reason or repr(error)) from error
+            is_called_off = isinstance(error, UpdateCalledOff)
+            undoing = self.undoer.undo(new, reason or repr(error), is_called_off=is_called_off)
+            raise await undoing from error
         log.info(fields("container.replaced", id=old_id, by=heir.id, role=new.part.role))
         await options.listener("switched", heir, "")
         await pass_point(StoppingPoint.SWITCHED)

@@ -95,13 +95,16 @@ class UpdateUndo(ContainerVerb, kw_only=True):
                 lines += [entry.log.rstrip()[:500] for entry in batch]
         return lines
 
-    async def undo(self, new: Container, reason: str | None) -> ReplaceFailed | UpdateCalledOff:
+    async def undo(
+        self, new: Container, reason: str | None, *, is_called_off: bool = False
+    ) -> ReplaceFailed | UpdateCalledOff:
         """Remove a successor, bring the old container back, and return the update's result.
 
         `reason` says how the new version failed; None if an earlier daemon ended during the update.
+        With `is_called_off` it says why the update is no longer wanted, which gives no alert.
         """
         lines = await self.read_last_lines(new)
-        called_off = self._find_call_off(new)
+        called_off = reason if reason and is_called_off else self._find_call_off(new)
         is_release_bad = reason is not None and not called_off
         with suppress(NotModified, NotFound):
             await self.stopper.stop(new.id)
