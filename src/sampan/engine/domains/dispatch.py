@@ -34,6 +34,7 @@ _UNSETTLED_S = 1.0  # while a replica doesn't serve
 _CALM_S = 30.0
 _LAST_REQUESTS_S = 0.3  # for those that Caddy has just led to a replica that leaves
 _MOST_WAITING = 500  # each has a descriptor of the daemon; Caddy lets the others ask again
+_PIECE_BYTES = 1 << 16
 _ANSWER = b"HTTP/1.1 204 No Content\r\nConnection: close\r\n\r\n"
 
 _Listener = tuple[int, int, int]  # a run's pid and start, and the port
@@ -183,8 +184,7 @@ class Dispatch(ContainerVerb, kw_only=True):
     async def _await_way(self, key: str, reader: asyncio.StreamReader) -> None:
         """Wait until the way has a replica or expects none, or the visitor has left."""
         begun = time.monotonic()
-        while await reader.readline() not in {b"\r\n", b""}:
-            pass
+        await _skip_headers(reader)
         await self._refreshed.wait()  # that look may have begun before the request came
         while not reader.at_eof():
             await self._refreshed.wait()
@@ -196,6 +196,13 @@ class Dispatch(ContainerVerb, kw_only=True):
         if self._server is not None:
             self._server.close()
             self._server = None
+
+
+async def _skip_headers(reader: asyncio.StreamReader) -> None:
+    """Read to the end of a question, whose headers are a visitor's and may be of any length."""
+    tail = b""
+    while not tail.endswith(b"\r\n\r\n") and (piece := await reader.read(_PIECE_BYTES)):
+        tail = (tail + piece)[-4:]
 
 
 def _choose_pause_s(way: Way, replicas: Sequence[SiteReplica], now_ns: int) -> float:

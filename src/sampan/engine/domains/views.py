@@ -2,8 +2,8 @@
 
 import asyncio
 import ssl
+import time
 from collections.abc import Sequence
-from contextlib import suppress
 from operator import attrgetter
 
 from msgspec import Struct
@@ -19,7 +19,9 @@ from sampan.lib.domain_names import PROTOCOLS
 from sampan.lib.labels import DOMAIN_PROTOCOL
 
 _HANDSHAKE_S = 1.0
+_SILENT_S = 60.0  # between questions to a container that gave no answer
 
+_Run = tuple[str, int, int]  # a container's id and start, and the port
 _Member = tuple[Container, DomainRoute]
 
 
@@ -106,10 +108,11 @@ def _explain_silence(running: Sequence[_Member]) -> str:
 
 
 class TlsProbe:
-    """Finds containers that speak HTTPS without the label. It asks each run of them once."""
+    """Finds containers that speak HTTPS without the label. It asks each run until it answers."""
 
     def __init__(self) -> None:
-        self._answers: dict[tuple[str, int, int], bool] = {}  # by id, start and port
+        self._answers: dict[_Run, bool] = {}
+        self._silent_until: dict[_Run, float] = {}
         self._context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         self._context.check_hostname = False
         self._context.verify_mode = ssl.CERT_NONE
@@ -129,13 +132,18 @@ class TlsProbe:
     async def _speaks_tls(self, container: Container, route: DomainRoute) -> bool:
         key = (container.id, container.state.started_ns, route.port)
         host, _, port = find_upstream(container, route).rpartition(":")
-        if host and key not in self._answers:
+        if not host or key in self._answers or time.monotonic() < self._silent_until.get(key, 0):
+            return self._answers.get(key, False)
+        try:
+            async with asyncio.timeout(_HANDSHAKE_S):
+                _, writer = await asyncio.open_connection(
+                    host, port, ssl=self._context, server_hostname=route.name
+                )
+        except ssl.SSLError:
             self._answers[key] = False
-            with suppress(OSError):  # also a time-out, and an answer that isn't TLS
-                async with asyncio.timeout(_HANDSHAKE_S):
-                    _, writer = await asyncio.open_connection(
-                        host, port, ssl=self._context, server_hostname=route.name
-                    )
-                writer.transport.abort()
-                self._answers[key] = True
+        except OSError:  # it is starting or paused, or waits for the end of a line
+            self._silent_until[key] = time.monotonic() + _SILENT_S
+        else:
+            writer.transport.abort()
+            self._answers[key] = True
         return self._answers.get(key, False)
