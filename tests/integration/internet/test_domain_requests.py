@@ -16,6 +16,7 @@ from integration.internet.counted import (
 )
 from integration.internet.test_domain_guards import either, list_problems  # noqa: F401
 from integration.internet.test_domains import forget_sites, machine, run_site, server  # noqa: F401
+from sampan.engine.domains.targets import derive_first_slot
 
 # ruff: noqa: F811
 pytestmark = pytest.mark.timeout(240)
@@ -65,6 +66,8 @@ def test_no_request_is_lost_in_scaling_stops_restarts_and_updates(either):
         release(either, "four", update={"order": "recreate"})
         either.await_page(NAME, "four")
     assert either.count_reloads() == reloads
+    quick = either.home.glob(f"data/domains/caddy/ways/*/only/{derive_first_slot(NAME)}")
+    assert [link.exists() for link in quick] == [True]
 
 
 def test_a_waiting_request_outlasts_a_reload_and_a_restart_of_the_daemon(either):
@@ -98,6 +101,8 @@ def test_a_request_waits_no_longer_than_the_timeout_of_updates(server):
     )
     server.await_page(NAME, "not available", status=502)
     assert "doesn't listen" in server.describe(NAME)["Error"]
+    assert server.fetch(NAME, headers={"Token": "x" * 200_000})[0] == 502
+    assert "Traceback" not in server.log.read_text()
 
 
 def test_unhealthy_and_paused_replicas_get_nothing_while_another_is_well(either):

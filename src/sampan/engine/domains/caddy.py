@@ -3,6 +3,7 @@
     <data-root>/domains/caddy/    its working directory, by which the next daemon finds it
         Caddyfile  own/           written by the engine
         ways/  waiting.sock       the replicas (ways.py), and where requests wait (dispatch.py)
+        reloading                 exists while a reload is prepared (reloads.py)
         storage/                  Caddy's: certificates, accounts and its own authority
         run/                      Caddy's: its admin socket and its logs
 
@@ -20,8 +21,9 @@ from contextlib import suppress
 from pathlib import Path
 
 from sampan.engine.domains.caddyfile import ADMIN, HOME, STORAGE, CaddyProgram
+from sampan.engine.domains.reloads import holding_visitors
 from sampan.engine.domains.targets import WEB_PORTS
-from sampan.engine.domains.ways import make_open_folder
+from sampan.engine.domains.ways import RELOADING, make_open_folder
 from sampan.errors import Unavailable
 from sampan.lib import needs
 from sampan.lib.atomicfile import write_atomic
@@ -39,8 +41,8 @@ _AS_NOBODY = (
 )
 _PASSED_ON = ("PATH", "HTTPS_PROXY", "https_proxy", "NO_PROXY", "no_proxy", "SSL_CERT_FILE")
 _COMMAND_S, _END_S = 60, 3
-# A reload closes listeners; without this the kernel resets the connections that wait at them.
-_MOVES_WAITING = Path("/proc/sys/net/ipv4/tcp_migrate_req")
+# Connections move between listeners at a reload, which the kernel does well only for plain TCP.
+_OWN_ENVIRONMENT = {"HOME": f"{HOME}/run", "GODEBUG": "multipathtcp=0"}
 _PACKAGED_FILE = Path("/etc/caddy/Caddyfile")
 _WELCOME_PAGE = ":80 { root * /usr/share/caddy file_server }"
 
@@ -93,15 +95,16 @@ class Caddy:
         _stop_welcome_page()
         for port in WEB_PORTS:
             _check_free(port)
-        (self.folder / "run/admin.sock").unlink(missing_ok=True)
+        for name in ("run/admin.sock", RELOADING):
+            (self.folder / name).unlink(missing_ok=True)
         self._run("start", *self._write("Caddyfile", text))
         log.info(fields("caddy.started"))
 
     def reload(self, text: str) -> None:
         """Change the running configuration, and try all certificates again. Raises CaddyRefused."""
-        with suppress(OSError):  # before Linux 5.14
-            _MOVES_WAITING.write_text("1")
-        self._run("reload", *self._write("Caddyfile", text), "--address", ADMIN, "--force")
+        options = self._write("Caddyfile", text)
+        with holding_visitors(self.folder, NOBODY):
+            self._run("reload", *options, "--address", ADMIN, "--force")
         log.info(fields("caddy.reloaded"))
 
     def stop(self) -> None:
@@ -132,7 +135,7 @@ class Caddy:
                 status = subprocess.run(
                     [*program, verb, *words],
                     cwd=self.folder,
-                    env={**environment, "HOME": f"{HOME}/run"},
+                    env=environment | _OWN_ENVIRONMENT,
                     stdin=subprocess.DEVNULL,
                     stdout=output,
                     stderr=output,

@@ -22,7 +22,16 @@ from msgspec import Struct
 from sampan.engine.domains.routes import derive_key
 from sampan.engine.domains.settings import INTERNAL, DomainSettings
 from sampan.engine.domains.sites import DomainSite, SiteFiles, SiteRoute, Sites
-from sampan.engine.domains.ways import ALL, CLOSED, LONGEST_WAIT_S, WAITING_SOCKET, WAYS
+from sampan.engine.domains.targets import derive_first_slot
+from sampan.engine.domains.ways import (
+    ALL,
+    CLOSED,
+    LONGEST_WAIT_S,
+    ONLY,
+    RELOADING,
+    WAITING_SOCKET,
+    WAYS,
+)
 
 HOME = "/proc/self/cwd"  # Caddy's folder: its user can't pass through the data root
 ADMIN = f"unix/{HOME}/run/admin.sock"
@@ -76,12 +85,22 @@ header User-Agent sampan-check
 remote_ip 127.0.0.1
 }
 skip_log @sampan_check"""
+# Before a reload, an answer ends its kept connection. HTTP/2 has a safe way of its own.
+_LAST_ANSWER = f"""@sampan_reloading {{
+protocol http/1.1
+not header Upgrade *
+file {{
+root .
+try_files /{RELOADING}
+}}
+}}
+header @sampan_reloading Connection close"""
 # Two digits of the request's random id give one of 64 turns; a matched file's name is an address.
 _PLACEHOLDERS = """map {http.request.uuid} {sampan_turn} {
 ~^(.).{18}(.) "${1}${2}"
 }
 map {http.matchers.file.relative} {sampan_replica} {
-~([^/]+)$ "${1}"
+~^/[^/]+/(.+)$ "${1}"
 }"""
 # Servers differ in what they take for the same path: backslashes, `;parameters`, dots at the end.
 _LOOSE_SLASH = r"(?:(?:;[^/]*)?[/\x5c])+"
@@ -166,7 +185,7 @@ def _render_site(
     name: str, site: DomainSite, settings: DomainSettings, program: CaddyProgram
 ) -> list[str]:
     files = site.files or SiteFiles()
-    lines = [files.snippet, _UNCOUNTED]
+    lines = [files.snippet, _UNCOUNTED, _LAST_ANSWER]
     if not _has_directive(files.snippet, "log"):
         lines.append("log")
     if files.certificate:
@@ -195,10 +214,12 @@ def _render_routes(
         for route in site.routes
     }
     way = "{sampan_way}"
+    slot = "{sampan_slot}"
     if [route.path for route in site.routes] == [""]:
         way = keys[site.routes[0]]
+        slot = derive_first_slot(name)
     else:
-        lines += _render_paths(keys, site.files.snippet if site.files else "")
+        lines += _render_paths(name, keys, site.files.snippet if site.files else "")
     for number, route in enumerate(site.routes):
         if route.login is not None:
             matcher = "*" if way == keys[route] else f"@sampan_login{number}"
@@ -209,8 +230,8 @@ def _render_routes(
     passing = []
     for protocol in sorted({route.protocol for route in site.routes}):
         chosen = [key for route, key in keys.items() if route.protocol == protocol]
-        lines += [f"@sampan_{protocol} {{", "file {", f"root {HOME}/{WAYS}/{way}"]
-        lines += [f"try_files /{{sampan_turn}}/* /{ALL}/*", "}"]
+        lines += [f"@sampan_{protocol} {{", "file {", f"root {WAYS}/{way}"]
+        lines += [f"try_files /{ONLY}/{slot} /{{sampan_turn}}/* /{ALL}/*", "}"]
         lines += [f"vars {way} {' '.join(chosen)}", "}"] if len(chosen) < len(keys) else ["}"]
         passing += _render_passing(name, protocol, settings, program)
     nowhere = f"reverse_proxy unix/{HOME}/nowhere"
@@ -221,17 +242,18 @@ def _has_directive(snippet: str, directive: str) -> bool:
     return bool(re.search(rf"(?m)^\s*{directive}(\s|$)", snippet))
 
 
-def _render_paths(keys: Mapping[SiteRoute, str], snippet: str) -> list[str]:
+def _render_paths(name: str, keys: Mapping[SiteRoute, str], snippet: str) -> list[str]:
     """Choose the way by the path as it came, so that no rewrite parts a route from its login."""
-    lines = ["map {http.request.orig_uri.path} {sampan_way} {"]
+    lines = ["map {http.request.orig_uri.path} {sampan_way} {sampan_slot} {"]
     if any(route.login is not None for route in keys):
-        lines.append(f"~{_AMBIGUOUS_PATH} ambiguous")
-    whole = "unknown"
+        lines.append(f"~{_AMBIGUOUS_PATH} ambiguous none")
+    whole = "unknown none"
     for route in sorted(keys, key=lambda route: len(route.path), reverse=True):
+        outputs = f"{keys[route]} {derive_first_slot(name + route.path)}"
         if route.path:
-            lines.append(f"~{_render_pattern(route)} {keys[route]}")
+            lines.append(f"~{_render_pattern(route)} {outputs}")
         else:
-            whole = keys[route]
+            whole = outputs
     lines += [f"default {whole}", "}"]
     lines += ["@sampan_ambiguous vars {sampan_way} ambiguous", "respond @sampan_ambiguous 400"]
     if not _has_directive(snippet, "(reverse_proxy|php_fastcgi)"):
@@ -266,7 +288,7 @@ def _render_passing(
 
 def _render_waiting(way: str) -> list[str]:
     return [
-        *("@sampan_expected not file {", f"root {HOME}/{WAYS}/{way}", f"try_files /{CLOSED}", "}"),
+        *("@sampan_expected not file {", f"root {WAYS}/{way}", f"try_files /{CLOSED}", "}"),
         f"reverse_proxy @sampan_expected unix/{HOME}/{WAITING_SOCKET} {{",
         *("method GET", f"rewrite /{way}?", "header_up -Authorization", "header_up -Cookie"),
         *(f"lb_try_duration {LONGEST_WAIT_S:g}s", "lb_try_interval 250ms"),  # without a daemon

@@ -56,6 +56,11 @@ def derive_address(place: str) -> str:
     return f"127.{high | 128}.{middle}.{low % 254 + 1}"
 
 
+def derive_first_slot(place: str) -> str:
+    """Return the `HOST:PORT` that the sole replica of a name with its path usually has."""
+    return f"{derive_address(place)}:{SLOTS[0]}"
+
+
 def list_shown_ports(container: Container) -> tuple[PublishedPort, ...]:
     """Return the published ports without the slots."""
     if not any(port.host_port in SLOTS for port in container.ports):

@@ -4,6 +4,7 @@
         all/HOST:PORT -> /proc/PID/stat       each replica that gets requests
         each/HOST:PORT/HOST:PORT -> that link  (these stay, so that a full disk stops no restart)
         08 ... fb -> each/HOST:PORT           64 turns, shared among several replicas
+        only/HOST:PORT -> that link           the sole replica, found without listing a folder
         closed                                no replica is expected: requests don't wait
 
 So a change needs no reload and holds from the next request on. A link leads nowhere once its
@@ -12,7 +13,7 @@ Every step leaves a state that is safe to read. All functions block.
 """
 
 import shutil
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from itertools import cycle, product
 from pathlib import Path
 
@@ -20,7 +21,9 @@ from msgspec import Struct
 
 WAYS = "ways"
 ALL = "all"
+ONLY = "only"
 CLOSED = "closed"
+RELOADING = "reloading"
 WAITING_SOCKET = "waiting.sock"
 LONGEST_WAIT_S = 60.0
 
@@ -56,23 +59,36 @@ def make_open_folder(path: Path) -> None:
 
 
 def _write_way(folder: Path, way: Way) -> None:
-    for path in (folder, folder / ALL, folder / _EACH):
+    for path in (folder, folder / ALL, folder / ONLY, folder / _EACH):
         make_open_folder(path)
     is_expected = bool(way.replicas or way.wait_s)
     if is_expected:
         (folder / CLOSED).unlink(missing_ok=True)
     for address, pid in way.replicas.items():
-        _link(folder, f"{ALL}/{address}", _choose_sign_of_life(pid))
+        link_to_life(folder, f"{ALL}/{address}", pid)
         make_open_folder(folder / _EACH / address)
         _link(folder, f"{_EACH}/{address}/{address}", f"../../{ALL}/{address}")
     if len(way.replicas) > 1:
         for turn, address in zip(_TURNS, cycle(way.replicas), strict=False):
             _link(folder, turn, f"{_EACH}/{address}")
-    for path in (folder / ALL).iterdir():
-        if path.name not in way.replicas:
-            path.unlink()
+    sole = list(way.replicas) if len(way.replicas) == 1 else []
+    for address in sole:
+        _link(folder, f"{ONLY}/{address}", f"../{ALL}/{address}")
+    _remove_others(folder / ONLY, sole)
+    _remove_others(folder / ALL, way.replicas)
     if not is_expected:
         (folder / CLOSED).touch()
+
+
+def _remove_others(folder: Path, kept: Collection[str]) -> None:
+    for path in folder.iterdir():
+        if path.name not in kept:
+            path.unlink()
+
+
+def link_to_life(folder: Path, name: str, pid: int) -> None:
+    """Make a link that Caddy takes for a file as long as the process lives."""
+    _link(folder, name, _choose_sign_of_life(pid))
 
 
 def _link(folder: Path, name: str, target: str) -> None:

@@ -20,6 +20,7 @@ from sampan.linux.net.rtmessages import ACK, DUMP, NetlinkError, Request, attrib
 _NETLINK_SOCK_DIAG = 4
 _BY_FAMILY, _DESTROY = 20, 21
 _ESTABLISHED = 1
+_LISTEN = 10
 _UNSETTLED = sum(1 << state for state in (3, 4, 8, 9))  # SYN_RECV, FIN_WAIT1, CLOSE_WAIT, LAST_ACK
 _RETRANSMISSION = 1  # which timer runs
 _ANY_STATE = 0xFFFFFFFF
@@ -28,6 +29,8 @@ _ID_BYTES = 48
 _PORTS = struct.Struct(">HH")
 _HEAD = struct.Struct("=BBBB")  # family, state, timer, retransmissions; a socket's id follows
 _MESSAGE_BYTES, _INFO = 72, 2  # struct inet_diag_msg; INET_DIAG_INFO, also the bit that asks for it
+_OWNER = struct.Struct("=64xII")  # of struct inet_diag_msg: the uid and the inode
+_V6_ONLY = 11  # INET_DIAG_SKV6ONLY
 # Of struct tcp_info: ms since data was sent and received; bytes acknowledged, received and unsent.
 _TRAFFIC = struct.Struct("=44xI4xI64xQQ8xI")
 
@@ -36,6 +39,7 @@ class TcpConnection(Struct, frozen=True):
     """A TCP connection. `repeats` counts the retransmissions of its oldest unacknowledged data.
 
     `silent_s` is the time since this end sent its last data; 0 if it has more, or heard more since.
+    `quiet_s` is the time since data went either way.
     """
 
     local_port: int
@@ -47,10 +51,21 @@ class TcpConnection(Struct, frozen=True):
     silent_s: float = 0.0
     sent_bytes: int = 0
     received_bytes: int = 0
+    quiet_s: float = 0.0
 
     def has_talked_since(self, earlier: "TcpConnection") -> bool:
         """Return whether data has gone both ways since an earlier look at this connection."""
         return self.sent_bytes > earlier.sent_bytes and self.received_bytes > earlier.received_bytes
+
+
+class TcpListener(Struct, frozen=True):
+    """A listening socket. `is_v6_only` is false for an IPv6 socket that takes IPv4 too."""
+
+    address: IPv4Address | IPv6Address
+    port: int
+    is_v6_only: bool
+    uid: int
+    inode: int
 
 
 def list_established(
@@ -61,13 +76,22 @@ def list_established(
     `unsettled` adds those in a handshake, and the half-closed ones that may have more to send.
     """
     states = 1 << _ESTABLISHED | _UNSETTLED * unsettled
+    return list(map(_parse_connection, _dump(states, local_port, remote_port)))
+
+
+def list_listeners(port: int) -> list[TcpListener]:
+    """Return the sockets that listen on a port. Raises NetlinkError."""
+    return list(map(_parse_listener, _dump(1 << _LISTEN, port, 0)))
+
+
+def _dump(states: int, local_port: int, remote_port: int) -> list[bytes]:
     id_ = _PORTS.pack(local_port, remote_port).ljust(_ID_BYTES, b"\0")
-    found: list[TcpConnection] = []
+    bodies: list[bytes] = []
     with Netlink(_NETLINK_SOCK_DIAG) as netlink:
         for family in (socket.AF_INET, socket.AF_INET6):
             wanted = _REQUEST.pack(family, socket.IPPROTO_TCP, _INFO, states) + id_
-            found += map(_parse_connection, netlink.ask(Request(_BY_FAMILY, DUMP, wanted)))
-    return found
+            bodies += netlink.ask(Request(_BY_FAMILY, DUMP, wanted))
+    return bodies
 
 
 def abort(connection: TcpConnection) -> None:
@@ -98,4 +122,18 @@ def _parse_connection(body: bytes) -> TcpConnection:
         silent_s=0.0 if unsent_bytes or heard_ms < sent_ms else sent_ms / 1000,
         sent_bytes=sent_bytes,
         received_bytes=received_bytes,
+        quiet_s=min(sent_ms, heard_ms) / 1000,
+    )
+
+
+def _parse_listener(body: bytes) -> TcpListener:
+    id_ = body[_HEAD.size : _HEAD.size + _ID_BYTES]
+    uid, inode = _OWNER.unpack_from(body)
+    v6_only = dict(attributes(body, _MESSAGE_BYTES)).get(_V6_ONLY, b"")
+    return TcpListener(
+        address=ip_address(id_[4 : 8 if body[0] == socket.AF_INET else 20]),
+        port=_PORTS.unpack_from(id_)[0],
+        is_v6_only=any(v6_only),
+        uid=uid,
+        inode=inode,
     )

@@ -1,0 +1,97 @@
+"""Lose no request at a reload of Caddy.
+
+A reload ends Caddy's old server, which drops each HTTP/1.1 connection whose request it hasn't read
+yet: a new one, or a kept one between two requests. So the old server is left without such:
+
+    1. new connections wait in the kernel (`linux/net/reuseport.py`)
+    2. while the link `reloading` exists, each answer ends its kept connection
+    3. the reload begins when the old connections are gone or quiet
+    4. the waiting connections move to the new server
+
+A killed daemon ends 1 and 2 by its death. All functions block.
+"""
+
+import logging
+import os
+import threading
+import time
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+
+from sampan.engine.domains.targets import WEB_PORTS
+from sampan.engine.domains.ways import RELOADING, link_to_life
+from sampan.lib.log import fields
+from sampan.linux.net.reuseport import ensure_migration, open_holder
+from sampan.linux.net.tcpdiag import TcpListener, list_established, list_listeners
+
+log = logging.getLogger(__name__)
+
+_QUIET_S = 1.0  # longer than a visitor takes from one step of a handshake to the next
+_SETTLE_S = 2.0  # at most: downloads, WebSockets and HTTP/2 go on, and lose nothing
+_CLOSE_S = 1.0  # for the old server's listeners, which close just after the reload
+_LONGEST_HOLD_S = 10.0  # a reload that hangs keeps no visitor waiting
+_LOOK_S = 0.02
+
+_Peer = tuple[int, str, int]  # our port, and the visitor's address and port
+
+
+@contextmanager
+def holding_visitors(folder: Path, uid: int) -> Iterator[None]:
+    """Keep requests away from the Caddy of this folder and user, whose server is about to end.
+
+    If the kernel can't do that, the reload goes on without it.
+    """
+    with ExitStack() as holders:
+        old: set[TcpListener] = set()
+        try:
+            if ensure_migration():
+                old = _list_listeners(uid)
+            for listener in old:
+                holders.enter_context(open_holder(listener))
+            if old:
+                _end_connections(folder)
+        except OSError as error:
+            log.warning(fields("caddy.visitors_not_held", why=error))
+        limit = threading.Timer(_LONGEST_HOLD_S, holders.close)
+        limit.start()
+        try:
+            yield
+            _wait_until(lambda: not old or old.isdisjoint(_list_listeners(uid)), _CLOSE_S)
+        finally:
+            limit.cancel()
+            limit.join()
+            (folder / RELOADING).unlink(missing_ok=True)
+
+
+def _end_connections(folder: Path) -> None:
+    """Wait until the connections that exist now have ended or are quiet."""
+    known = _read_quiet_s()
+    link_to_life(folder, RELOADING, os.getpid())
+
+    def is_settled() -> bool:
+        return all(quiet_s > _QUIET_S for peer, quiet_s in _read_quiet_s().items() if peer in known)
+
+    _wait_until(is_settled, _SETTLE_S)
+
+
+def _read_quiet_s() -> dict[_Peer, float]:
+    """Return how long each visitor's connection has been quiet."""
+    return {
+        (port, str(connection.remote), connection.remote_port): connection.quiet_s
+        for port in WEB_PORTS
+        for connection in list_established(local_port=port, unsettled=True)
+    }
+
+
+def _list_listeners(uid: int) -> set[TcpListener]:
+    listeners: set[TcpListener] = set()
+    for port in WEB_PORTS:
+        listeners.update(listener for listener in list_listeners(port) if listener.uid == uid)
+    return listeners
+
+
+def _wait_until(condition: Callable[[], bool], timeout_s: float) -> None:
+    deadline = time.monotonic() + timeout_s
+    while not condition() and time.monotonic() < deadline:
+        time.sleep(_LOOK_S)
