@@ -2,9 +2,10 @@
 
 python -m bench.reliability.domains [CADDY]     CADDY: a program in place of the installed one
 
-Four visitors on a second machine send GETs, POSTs and uploads to an application that notes what it
-receives, through updates, scaling and restarts of the daemon. Before that, ten sites start seconds
-apart, with an authority that takes seconds.
+Visitors on a second machine, with new and with kept connections, send GETs, POSTs and uploads to an
+application that notes what it receives: through updates, scaling, restarts of the daemon, and
+reloads of Caddy for another site.
+Before that, ten sites start seconds apart, with an authority that takes seconds.
 """
 
 import signal
@@ -18,7 +19,7 @@ from integration.internet.test_domains import APP, run_site
 
 NAME = "shop.test"
 REQUESTS = 20_000
-TURNS = 5  # each with four rolling updates, a paused update, scaling and a restart of the daemon
+TURNS = 5  # each: four rolling updates, a paused one, scaling, two reloads, a daemon's restart
 
 
 def start_sites(server, outcome):
@@ -33,9 +34,7 @@ def start_sites(server, outcome):
         outcome.check("can't be obtained" not in alerts, f"a false alarm: {alerts}")
     problems = server.call("GET", "/sampan/status")["Problems"]
     outcome.check(not problems, f"problems: {problems}")
-    outcome.figures["orders for ten sites"] = (
-        (server.home / "programs.log").read_text().count("Added order")
-    )
+    outcome.figures["orders for ten sites"] = server.count_orders()
     outcome.figures["loads of Caddy for ten sites"] = server.count_reloads()
     server.remove_containers()
 
@@ -49,11 +48,18 @@ def release(server, version, scale=1, order="rolling"):
     )
 
 
+def add_and_remove_site(server, name):
+    run_site(server, name, name)
+    server.await_page(name, name)
+    server.docker("rm", "-f", name)
+    server.describe(name)
+
+
 def change_under_load(server, outcome):
     release(server, "first")
     server.await_page(NAME, "first")
     loads = server.count_reloads()
-    with Visitors(server, NAME, 0.02).visiting(4) as visitors:
+    with Visitors(server, NAME, 0.02).visiting(3, keeping=9) as visitors:
         for turn in range(TURNS):
             for number, scale in enumerate((1, 1, 2, 2)):
                 release(server, f"{turn}.{number}", scale)
@@ -62,15 +68,18 @@ def change_under_load(server, outcome):
             release(server, f"{turn}.paused", order="stop-first")
             page = server.fetch(NAME)[1]
             outcome.check(page.startswith(f"{turn}.paused"), f"turn {turn} ends with {page}")
+            add_and_remove_site(server, f"other{turn}.test")
             server.restart(signal.SIGTERM if turn % 2 else signal.SIGKILL)
         outcome.figures["requests during changes"] = len(visitors.sent)
         outcome.check(eventually(lambda: len(visitors.sent) >= REQUESTS, 900), "too few requests")
     outcome.figures["requests"] = len(visitors.sent)
-    outcome.figures["reloads of Caddy during changes"] = server.count_reloads() - loads
+    reloads = server.count_reloads() - loads
+    outcome.figures["reloads of Caddy"] = reloads
+    outcome.check(reloads == 2 * TURNS, f"{reloads} reloads for {TURNS} names that came and went")
     outcome.faults += visitors.list_faults()
 
 
-def main(caddy=""):
+def soak_domains(caddy=""):
     outcome = Outcome()
     with WebServer().running() as server, server.running_authority(is_slow=True):
         if caddy:
@@ -78,10 +87,15 @@ def main(caddy=""):
         start_sites(server, outcome)
         change_under_load(server, outcome)
         check_log(server, outcome)
+    return outcome
+
+
+def main(caddy=""):
+    outcome = soak_domains(caddy)
     sys.stdout.write(
         f"{dict(outcome.figures)}\n{len(outcome.faults)} faults: {outcome.faults[:20]}\n"
     )
-    return bool(outcome.faults)
+    return int(bool(outcome.faults))
 
 
 if __name__ == "__main__":

@@ -3,6 +3,7 @@
 import itertools
 import json
 import random
+import select
 import threading
 import time
 import zlib
@@ -60,8 +61,10 @@ class Visitors:
         self.failures = []
 
     @contextmanager
-    def visiting(self, count):
-        threads = [threading.Thread(target=self._visit) for _ in range(count)]
+    def visiting(self, count, *, keeping=0):
+        """Run visitors with a connection for each request, and more who keep their connections."""
+        kinds = [False] * count + [True] * keeping
+        threads = [threading.Thread(target=self._visit, args=(is_kept,)) for is_kept in kinds]
         for thread in threads:
             thread.start()
         try:
@@ -71,7 +74,8 @@ class Visitors:
             for thread in threads:
                 thread.join()
 
-    def _visit(self):
+    def _visit(self, is_kept):
+        connection = None
         while not self._done.wait(self._pause_s):
             number = next(self._numbers)
             method = list(_SIZES)[number % len(_SIZES)]
@@ -80,17 +84,37 @@ class Visitors:
             self.sent.append(f"{method} {path} {zlib.crc32(body)}")
             content = iter([body]) if body and number % 2 else body or None
             try:
-                answer = self._server.fetch(self._name, path, method=method, body=content)[0]
+                if not _is_open(connection):
+                    connection = self._server.connect(self._name)
+                connection.request(method, path, content)
+                with connection.getresponse() as response:
+                    response.read()
+                answer = response.status
             except Exception as error:  # noqa: BLE001 - each is a finding
                 answer = repr(error)
             if answer != 200:
                 self.failures.append(f"{time.strftime('%T')} {method} {path}: {answer}")
+            if connection and (answer != 200 or not is_kept):
+                connection.close()
+        if connection:
+            connection.close()
 
     def list_faults(self):
         """Return the requests that failed, or that didn't arrive exactly once and whole."""
         received = count_received(self._server)
         wrong = [f"{line}: {received[line]} times" for line in self.sent if received[line] != 1]
         return self.failures + wrong
+
+
+def _is_open(connection):
+    """Return whether a kept connection can take a request; close it if the server has done so."""
+    if connection is None or connection.sock is None:
+        return False
+    ends = select.poll()
+    ends.register(connection.sock, select.POLLIN)
+    if ends.poll(0):
+        connection.close()
+    return connection.sock is not None
 
 
 @contextmanager
