@@ -77,13 +77,17 @@ def test_a_command_makes_a_closed_database(hub, tmp_path):
     assert modes == {"hub.db": 0o600}
 
 
-def test_gc_and_bad_command_lines(hub, harbour, capsys):
+def test_gc_and_bad_command_lines(hub, harbour):
     harbour.push("alice/gc", "1", who="alice")
     assert hub("gc", "--dry-run", root=harbour.root)[1].startswith("would remove: 0 blobs")
     assert hub("--nonsense")[0] == hub("gc", "--lease", "1s")[0] == 125
-    with pytest.raises(SystemExit, match="0"):
-        hub("gc", "--help")
-    assert capsys.readouterr().out.split()[:4] == ["Usage:", "sampan", "hub", "gc"]
+    status, page, _ = hub("gc", "--help")
+    assert (status, page.split()[:4]) == (0, ["Usage:", "sampan", "hub", "gc"])
+
+
+def test_ls_is_list(hub):
+    assert "captain" in hub("user", "ls")[1]
+    assert hub("user", "ls") == hub("user", "list")
 
 
 def test_a_taken_port_is_named_once(tmp_path, capsys):
