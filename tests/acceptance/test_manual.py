@@ -1,7 +1,8 @@
 """The manual as a test: its blocks of commands run in their order, on an empty machine.
 
 The machine is a set of namespaces with its own /etc, /run and /var/lib, and a hub in Docker Hub's
-place. Blocks marked `sh` need systemd or an outside service and don't run.
+place. Blocks marked `sh` need systemd or an outside service and don't run. test_guides.py runs
+those marked `console`.
 """
 
 import json
@@ -16,8 +17,7 @@ from integration.harness import ROOT, SAMPAN
 from integration.leftovers import remains, tag_of
 
 STORIES = {  # pages that continue each other
-    "readme": ["README.md"],
-    "start": ["docs/start.md"],
+    "first-image": ["docs/guides/first-image.md"],
     "engine": [
         *(f"docs/reference/{name}.md" for name in ("settings", "build", "compose")),
         "docs/troubleshooting.md",
@@ -30,7 +30,6 @@ STORIES = {  # pages that continue each other
     "swarm": ["docs/reference/swarm.md", "docs/reference/services.md"],
 }
 _BLOCK = re.compile(r"^```(\w*)\n(.*?)^```$", re.MULTILINE | re.DOTALL)
-_DONE_BY_SETUP = re.compile(r"^(apt-get|git clone|scripts/(demo|install|test))\b.*\n", re.MULTILINE)
 
 MACHINE = """
 set -e
@@ -66,7 +65,7 @@ ENGINE = "sampan daemon --detach\nexport DOCKER_HOST=unix:///run/sampan.sock\n"
 
 def read_commands(page):
     blocks = _BLOCK.findall((ROOT / page).read_text())
-    return _DONE_BY_SETUP.sub("", "".join(block for language, block in blocks if not language))
+    return "".join(block for language, block in blocks if not language)
 
 
 @pytest.mark.parametrize("story", STORIES)
@@ -75,8 +74,7 @@ def test_the_commands_succeed(story, tmp_path):
     copy_root(tmp_path / "public")
     settings = {"default-registry": "127.0.0.1:5999"}
     (tmp_path / "daemon.json").write_text(json.dumps(settings))
-    engine = "" if "\nsampan daemon --detach" in f"\n{commands}" else ENGINE
-    (tmp_path / "story").write_text(f"{MACHINE}{engine}set -x -o pipefail\n{commands}")
+    (tmp_path / "story").write_text(f"{MACHINE}{ENGINE}set -x -o pipefail\n{commands}")
     with (tmp_path / "output").open("w") as output:
         done = subprocess.run(
             ["unshare", "--mount-proc", "--net", "--pid", "--kill-child", "bash", "story"],

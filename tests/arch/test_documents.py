@@ -47,7 +47,12 @@ def test_links_lead_somewhere(path):
 
 @pytest.mark.parametrize(
     ("index", "folder"),
-    [("README.md", "docs"), ("docs/internals/architecture.md", "docs/internals")],
+    [
+        ("docs/index.md", "docs"),
+        ("docs/index.md", "docs/guides"),
+        ("docs/index.md", "docs/reference"),
+        ("docs/internals/architecture.md", "docs/internals"),
+    ],
 )
 def test_every_page_is_in_an_index(index, folder):
     page = ROOT / index

@@ -83,7 +83,7 @@ CHOSEN = [
 
 def run_manual(engine, folder, kind):
     """Run the manual's commands for a kind of dump, and return how the last one has ended."""
-    manual = (ROOT / "docs/reference/backup.md").read_text()
+    manual = (ROOT / "docs/guides/restore.md").read_text()
     fetch = re.search(r"^sampan restore --dump db .*", manual, re.MULTILINE)[0]
     load = re.search(rf"^sampan exec -i db .*# {kind}$", manual, re.MULTILINE)[0]
     variables = {"DOCKER_HOST": engine.host, "PATH": f"{SAMPAN.parent}:{os.environ['PATH']}"}
