@@ -110,11 +110,23 @@ class DiskWatch(ContainerVerb, kw_only=True):
                 self._disks[subject] = path, space
             elif subject in before:
                 self._disks[subject] = before[subject]
-        for path in self._silent_s.keys() - {*sources, *paths.values()}:
-            del self._silent_s[path]
+        self._drop_needless_silences(sources, set(paths.values()))
         findings = {subject: self._judge(subject) for subject in self._disks}
         findings |= {finding.subject: finding for finding in self._list_silent()}
         return list(filter(None, findings.values()))
+
+    def _drop_needless_silences(self, sources: list[str], measured: set[str]) -> None:
+        """Forget the silence of unused paths, and of sources whose whole disk is silent."""
+        silent = measured & self._silent_s.keys()
+        devices = {
+            place.device
+            for source, place in self._places.items()
+            if source in silent or place.point in silent
+        }
+        for path in self._silent_s.keys() - measured:
+            place = self._places.get(path)
+            if path not in sources or (place and place.device in devices):
+                del self._silent_s[path]
 
     def _list_sources(self) -> list[str]:
         sources = {str(self.paths.data_root)}
@@ -135,8 +147,7 @@ class DiskWatch(ContainerVerb, kw_only=True):
                 _ANSWER_S, _find_place, source, key=f"mount of {source}"
             )
         except OSError:  # TimeoutError too
-            if place is None:  # else the measurement of its mount says so
-                self._silent_s.setdefault(source, time.monotonic())
+            self._silent_s.setdefault(source, time.monotonic())
         else:
             if source != self._places[source].point:
                 self._silent_s.pop(source, None)

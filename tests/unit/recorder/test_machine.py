@@ -3,6 +3,7 @@
 import asyncio
 import errno
 import os
+import shutil
 import threading
 import time
 from contextlib import asynccontextmanager
@@ -82,12 +83,13 @@ async def test_a_full_disk_that_falls_silent_is_not_resolved(shared, monkeypatch
 @asynccontextmanager
 async def watching_second_disk(shared, monkeypatch, folder, calm):
     """Yield a recorder that has measured a container's disk at `folder`."""
-    media = MountPoint(type="bind", destination="/media", source=str(folder), rw=True)
+    media = MountPoint(type="bind", destination="/media", source=f"{folder}/photos", rw=True)
     await shared["registry"].add(container(state=RunState(started_ns=1), mounts=(media,)))
-    folder.mkdir()
+    (folder / "photos").mkdir(parents=True)
 
     def find_mount(path):
-        return SimpleNamespace(point=str(path), device=str(path), fstype="ext4")
+        point = str(path).removesuffix("/photos")
+        return SimpleNamespace(point=point, device=point, fstype="ext4")
 
     monkeypatch.setattr(disks, "find_mount", find_mount)
     monkeypatch.setattr(disks.DiskSpace, "is_low", lambda *_: False)
@@ -110,7 +112,7 @@ async def test_a_disk_that_answers_only_with_errors_is_not_resolved(shared, monk
     statvfs = os.statvfs
 
     def fail_on_media(path):
-        if str(path) == str(folder):
+        if str(path).startswith(str(folder)):
             raise OSError(errno.ESTALE, "Stale file handle")
         return statvfs(path)
 
@@ -125,6 +127,21 @@ async def test_a_disk_that_was_taken_away_with_its_folder_is_no_problem(
     shared, monkeypatch, tmp_path
 ):
     async with watching_second_disk(shared, monkeypatch, tmp_path / "media", "2s") as recorder:
-        (tmp_path / "media").rmdir()
+        shutil.rmtree(tmp_path / "media")
         await refresh_for(recorder, 1.1)
     assert list_titles(recorder) == []
+
+
+async def test_a_silent_disk_that_was_mounted_later_is_a_problem(shared, monkeypatch, tmp_path):
+    folder = tmp_path / "media"
+    find_place = disks._find_place
+
+    def fail_on_media(source):
+        if source == str(folder / "photos"):
+            raise TimeoutError
+        return find_place(source)
+
+    async with watching_second_disk(shared, monkeypatch, folder, "1s") as recorder:
+        monkeypatch.setattr(disks, "_find_place", fail_on_media)
+        await refresh_until(recorder, 1)
+    assert list_titles(recorder) == [f"disk {folder}/photos stopped answering"]
