@@ -18,6 +18,7 @@ def test_a_service_s_page_follows_its_service_and_shows_more_lines_on_request(tm
         engine.docker("run", "-d", "--name=talker", BUSYBOX, "sh", "-c", script)
         eventually(lambda: "line 300." in served.read(PAGE))
         assert "line 1." not in served.read(PAGE)
+        assert 'class="sign end"' not in served.get(PAGE)[1], "a start has no sign of a stop"
         assert "lines=more" in served.get(PAGE)[1]
         assert "line 1." in served.read(f"{PAGE}&lines=more")
         assert "refresh.js" not in served.get(f"{PAGE}&q=line")[1]
