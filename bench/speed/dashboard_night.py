@@ -39,7 +39,7 @@ SERVICES = {
 LABELS = {
     "shop/web": f"org.sampan.domain: shop.example.com, {FOLLOWS}",
     "cloud/app": f"org.sampan.domain: cloud.example.com, org.sampan.cooldown: 3d, {FOLLOWS}",
-    "git/forgejo": f"org.sampan.domain: git.example.com, {FOLLOWS}",
+    "git/forgejo": f"org.sampan.domain: 'git.example.com:80', {FOLLOWS}",
 }
 
 
