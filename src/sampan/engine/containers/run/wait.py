@@ -5,10 +5,13 @@ at once whether the container exists, the ticket's `result` blocks.
 """
 
 import asyncio
+from collections.abc import Callable
+from functools import partial
 
 from msgspec import Struct
 
 from sampan.engine.containers.live import WaitOutcome
+from sampan.engine.containers.record import Container
 from sampan.engine.containers.verb import ContainerVerb
 from sampan.errors import InvalidArgument
 from sampan.lib.ids import ContainerId
@@ -28,10 +31,13 @@ class Ticket(Struct, frozen=True):
     """One wait. `cancel` when the client goes away."""
 
     _future: asyncio.Future[WaitOutcome]
+    _on_result: Callable[[], None]
 
     async def result(self) -> WaitOutcome:
         """Wait until the container has ended as awaited, and return the outcome."""
-        return await asyncio.shield(self._future)
+        outcome = await asyncio.shield(self._future)
+        self._on_result()
+        return outcome
 
     def cancel(self) -> None:
         self._future.cancel()
@@ -43,17 +49,23 @@ class Waiter(ContainerVerb):
         if condition not in {"", *CONDITIONS}:
             raise InvalidCondition(condition)
         container = self.registry.get(text)
+        return Ticket(self._begin(container, condition), partial(self._note_awaited, container))
+
+    def _note_awaited(self, container: Container) -> None:
+        """Tell the recorder that a client has got the end, which one of `run -d` never does."""
         if not container.auto_remove:
             self.note(container, "wait")  # a run that a client awaits and removes is no problem
+
+    def _begin(self, container: Container, condition: str) -> asyncio.Future[WaitOutcome]:
         if condition == REMOVED:
-            return Ticket(self.live.wait_for_removal(container.id))
+            return self.live.wait_for_removal(container.id)
         if condition == NEXT_EXIT or container.state.running:
-            return Ticket(self.live.wait_for_exit(container.id))
+            return self.live.wait_for_exit(container.id)
         if container.id in self.live.starts:
-            return Ticket(asyncio.ensure_future(self._wait_through_start(container.id)))
+            return asyncio.ensure_future(self._wait_through_start(container.id))
         done: asyncio.Future[WaitOutcome] = asyncio.get_running_loop().create_future()
         done.set_result(WaitOutcome(container.state.exit_code))
-        return Ticket(done)
+        return done
 
     async def _wait_through_start(self, identifier: ContainerId) -> WaitOutcome:
         """Wait for a start underway; return the outcome of its run or of its failure."""

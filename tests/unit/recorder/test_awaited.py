@@ -1,0 +1,14 @@
+"""Which waits make a run one that its client has awaited."""
+
+from sampan.engine.containers.run.wait import NEXT_EXIT, Waiter
+from unit.engine.containers.samples import container
+
+
+async def test_only_a_wait_that_is_answered_counts_and_not_that_of_a_detached_run(shared):
+    box = container()
+    await shared["registry"].add(box)
+    waiter = Waiter(**shared)
+    waiter.register(box.id, NEXT_EXIT).cancel()
+    assert not shared["events"].notes
+    await waiter.register(box.id).result()
+    assert [note.event.action for note in shared["events"].notes] == ["wait"]
