@@ -8,6 +8,8 @@ import sys
 import time
 from pathlib import Path
 
+from bench.reliability.docker_compose import deploy_with_compose
+from bench.reliability.domains import soak_domains
 from bench.reliability.full_disk import fills
 from bench.reliability.history import measure_history
 from bench.reliability.hub_load import hub_load
@@ -47,6 +49,8 @@ ROUNDS = {
     "update-kills": lambda asked: soak_proxied_kills(asked.update_kills, asked.seed),
     "update-streams": lambda asked: soak_updates(asked.updates),
     "migrations": lambda asked: soak_migrations(asked.update_kills, asked.seed),
+    "docker-compose": lambda asked: deploy_with_compose(asked.updates),
+    "domains": lambda asked: soak_domains(asked.caddy),
     "year": lambda asked: (
         replay(asked.replay.read_text(), asked.commit)
         if asked.replay
@@ -74,6 +78,7 @@ parser.add_argument("--stalled", type=int, default=1000, help="clients of each k
 parser.add_argument("--kind", action="append", default=[], help="only stalls with this word")
 parser.add_argument("--updates", type=int, default=20, help="rolling ones, under load")
 parser.add_argument("--update-kills", type=int, default=30, help="of the daemon, in updates")
+parser.add_argument("--caddy", default="", help="for `domains`, in place of the installed one")
 parser.add_argument("--steps", type=int, default=300, help="of the owner and the night, for `year`")
 parser.add_argument("--replay", type=Path, help="a file with the steps that `year` takes")
 parser.add_argument("--commit", default="", help="for `year` to run on, in place of these files")
