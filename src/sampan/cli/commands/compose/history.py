@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from sampan.cli.commands.compose.context import ComposeContext
 from sampan.cli.commands.compose.main import CHANGES_STATUS, Verb
 from sampan.cli.human import format_date, shorten_id
-from sampan.cli.output import LIST_FORMAT, Columns, Listing
+from sampan.cli.output import Columns, Listing
 from sampan.compose.api import Json
 from sampan.compose.apply.rollback import Rollback, group_by_service
 from sampan.lib.text.flags import Flag, Flags
@@ -39,12 +39,12 @@ def _list_rows(change: Json, names: list[str]) -> Iterator[Json]:
             yield {**change, "Services": failure["Service"], "Images": "", "Changed": changed}
 
 
-def run_compose_history(context: ComposeContext, flags: Flags, names: list[str]) -> None:
+def run_compose_history(context: ComposeContext, _flags: Flags, names: list[str]) -> None:
     rows: list[Json] = []
     for change in reversed(context.api.list_changes(context.project_name())):
         rows += _list_rows(change, names)
     listing = Listing("*formatter.changeContext", _COLUMNS, tuple(_COLUMNS))
-    context.cli.out(listing.text(rows, flags.text("format")))
+    context.cli.out(listing.text(rows))
 
 
 def run_compose_rollback(context: ComposeContext, flags: Flags, names: list[str]) -> int:
@@ -65,6 +65,6 @@ def run_compose_rollback(context: ComposeContext, flags: Flags, names: list[str]
     return 0
 
 
-HISTORY = Verb(run_compose_history, flags=(LIST_FORMAT,))
+HISTORY = Verb(run_compose_history, "[SERVICE...]")
 _WITH_DATA = Flag("--with-data", "Also return the services' and their dependencies' data")
 ROLLBACK = Verb(run_compose_rollback, flags=(_WITH_DATA,))
