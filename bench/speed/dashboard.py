@@ -18,7 +18,7 @@ from integration.dashboard.served import Served
 from integration.harness import BUSYBOX, eventually, running_engine
 from integration.hub.browser import Browser
 
-LIMIT_MS, LIMIT_SHARE, REFRESH_S, MOST_BYTES = 200, 1.0, 15, 200_000
+LIMIT_MS, LIMIT_SHARE, REFRESH_S, MOST_BYTES = 200, 1.0, 15, 150_000
 LOOP, WELL = "service?name=shop/s0", "service?name=shop/s77"
 CROWD = f"""? ?sort=memory&page=2 {WELL}&span=hour {WELL}&span=day {WELL}&span=month
     {WELL}&q=line+49 {LOOP}&span=month {LOOP}&q=nowhere safety"""
@@ -126,7 +126,7 @@ def run_night(given):
         with Served("", folder) as served:
             if given.readme:
                 with Browser() as browser:
-                    browser.look(width=1280, height=920)
+                    browser.look(width=1200, height=920)
                     browser.open(served.address)
                     browser.open(served.home + WEB)
                     if given.readme.write_bytes(browser.picture()) > MOST_BYTES:
