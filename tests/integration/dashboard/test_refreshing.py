@@ -1,4 +1,4 @@
-"""A service's page in Chromium: it refreshes itself, and leaves the reader's place in its log."""
+"""A service's page in Chromium, which refreshes itself, and the backups' place on Safety."""
 
 import pytest
 
@@ -12,8 +12,25 @@ PAGE = "service?name=talker"
 LOG = "document.querySelector('#logs .roll')"
 
 
-def test_a_service_s_page_follows_its_service_and_shows_more_lines_on_request(tmp_path):
-    with running_engine() as engine, Served(engine.host, tmp_path) as served, Browser() as browser:
+@pytest.fixture(scope="module")
+def engine():
+    with running_engine() as running:
+        yield running
+
+
+@pytest.fixture(scope="module")
+def served(engine):
+    with Served(engine.host, engine.home) as running:
+        yield running
+
+
+def test_safety_says_where_backups_go(engine, served, tmp_path):
+    engine.sampan("backup", "--to", tmp_path / "backups")
+    assert f"Backups go to {tmp_path}/backups" in served.read("safety")
+
+
+def test_a_service_s_page_follows_its_service_and_shows_more_lines_on_request(engine, served):
+    with Browser() as browser:
         script = "seq 300 | sed 's/.*/line &./'; sleep 600"
         engine.docker("run", "-d", "--name=talker", BUSYBOX, "sh", "-c", script)
         eventually(lambda: "line 300." in served.read(PAGE))
