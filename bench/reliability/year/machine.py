@@ -20,7 +20,7 @@ from bench.reliability.outcome import Outcome
 from bench.reliability.year.server import YearServer
 from bench.reliability.year.services import DB, NOTES, WEB
 from bench.reliability.year.step import Step
-from bench.reliability.year.turn import DOCKER_COMPOSE, RULES, can_meet
+from bench.reliability.year.turn import DOCKER_COMPOSE, LAPTOP, RULES, can_meet
 from bench.reliability.year.year import Year
 
 log = logging.getLogger(__name__)
@@ -34,8 +34,8 @@ _TOO_NEW = {"firewall", "restore"}  # for the oldest release
 def _list_forms(server, name):
     """Return the rule's words with each of its arguments, as far as the engine has the feature."""
     forms = [(name, *form) for form in RULES[name].forms]
-    if server.points is None:  # no release rolls an update by Docker Compose
-        forms = [words for words in forms if DOCKER_COMPOSE not in words]
+    if server.points is None:  # no release rolls an update by Docker Compose, or sends files
+        forms = [words for words in forms if {DOCKER_COMPOSE, LAPTOP}.isdisjoint(words)]
     if not server.is_old:
         return forms
     if name in _TOO_NEW:

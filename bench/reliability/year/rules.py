@@ -32,7 +32,7 @@ from bench.reliability.year.services import (
     describe_notes,
     describe_shop,
 )
-from bench.reliability.year.turn import await_calmly, rule
+from bench.reliability.year.turn import LAPTOP, await_calmly, rule
 
 STOP, START = move({RUNNING: STOPPED}), move({STOPPED: RUNNING})
 REMOVE = change(phase=ABSENT)
@@ -64,7 +64,8 @@ def up(turn, target):
 
 @rule(
     "web good, db good, web broken, db broken, notes good, web good docker-compose, "
-    "db good docker-compose, web broken docker-compose, db broken docker-compose",
+    "db good docker-compose, web broken docker-compose, db broken docker-compose, "
+    "web good laptop, web broken laptop",
     rivals=CHANGERS,
     points=f"{_UPDATING}, request 2",
 )
@@ -77,6 +78,8 @@ def update(turn, service, quality, client="compose"):
         down(turn, NOTES)
         _run_notes(turn, version.line)
         return
+    if client == LAPTOP:
+        turn.server.laptop_file.write_text(f"line {version.line}")
     said = _apply_file(turn, {service: version.line}, client, may_fail=version.is_broken)
     if version.is_broken:
         is_sure = turn.before[service].phase == RUNNING and not turn.has_rival
@@ -84,6 +87,9 @@ def update(turn, service, quality, client="compose"):
         turn.claim(not is_sure or "was undone" in said, "a failed update says that it was undone")
         cause, most = "failed to update.*status 4", 1 + turn.is_beside("up update")
         turn.expect_alerts(SUBJECTS[service], is_sure=is_sure, cause=cause, most=most)
+    elif client == LAPTOP and not (turn.other or turn.before[WEB].version.is_broken):
+        _, text = turn.run("docker", "exec", CONTAINERS[WEB], "cat", "/sent", may_fail=True)
+        turn.claim(text == f"line {version.line}" or "undone" in said, "a laptop's file arrives")
 
 
 def _apply_file(turn, changed, client="compose", *, may_fail=False):
@@ -91,7 +97,8 @@ def _apply_file(turn, changed, client="compose", *, may_fail=False):
     year, file = turn.year, turn.server.project / "compose.yml"
     with year.writing:
         lines = {service: year.memory[service].line for service in (DB, WEB)} | changed
-        file.with_suffix(".new").write_text(describe_shop(turn.server, lines))
+        text = describe_shop(turn.server, lines, is_from_laptop=client == LAPTOP)
+        file.with_suffix(".new").write_text(text)
         file.with_suffix(".new").replace(file)
         for service, line in lines.items():
             year.named_lines[service].add(line)

@@ -52,6 +52,7 @@ class YearServer(Server):
         self.files = self.home / "srv"  # the owner's, which are lost with the machine
         self.project = self.files / "alice/shop"
         self.notes = self.files / "appdata/notes"
+        self.laptop_file = self.home / "changes/sent"  # the server has a tmpfs on that folder
         self._trust = None
 
     def __enter__(self):
@@ -108,10 +109,12 @@ class YearServer(Server):
     def run(self, program, *words):
         """Return the status of a client, and all that it has printed."""
         project = ["-p", "shop", "-f", self.project / "compose.yml"]
+        elsewhere = f"--project-directory={self.laptop_file.parent}"
         head = {
             "sampan": [self.client_program],
             "docker": [docker_cli()],
             "compose": [self.client_program, "compose", *project],
+            "laptop": [self.client_program, "compose", *project, elsewhere],
             "docker-compose": [find_tool("docker-compose"), *project],
         }
         try:

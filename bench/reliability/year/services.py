@@ -121,7 +121,7 @@ def _label(service):
     return {f"org.sampan.{key}": value for key, value in labels.items()}
 
 
-def describe_shop(server, lines):
+def describe_shop(server, lines, *, is_from_laptop=False):
     """Return the Compose file of the project, with these lines of its services."""
     services = {
         name: {
@@ -142,6 +142,8 @@ def describe_shop(server, lines):
     services[WEB] |= {"depends_on": [DB], "configs": ["conf"], "healthcheck": check}
     services[WEB]["ports"].append(f"{GUARDED_PORT}:80")
     services[WEB]["volumes"] = [f"{SOCKET}:{SOCKET}"]
+    if is_from_laptop:
+        services[WEB]["volumes"].append(f"{server.laptop_file}:/sent:ro")
     if not server.is_old:
         services[WEB]["x-sampan"] = {"update": {"snapshot": True}}
     shared = {"volumes": {"data": {}}, "configs": {"conf": {"content": "inline"}}}

@@ -13,6 +13,7 @@ from integration.harness import PATIENCE
 
 RULES = {}
 DOCKER_COMPOSE = "docker-compose"  # as an argument of a rule: its client
+LAPTOP = "laptop"  # the same: our Compose, with a file that the server lacks
 # Docker Compose takes no turns with others who change the project, so the model can't judge those.
 _WITH_DOCKER_COMPOSE = {"write", "guest", "snapshot", "backup", "test", "job", "kill", "clock"}
 
