@@ -1,6 +1,7 @@
 """Run restic, 0.14 or later, on one repository. Each call is logged."""
 
 import errno
+import fcntl
 import os
 import re
 import select
@@ -27,7 +28,8 @@ from sampan.lib.needs import RESTIC
 _INCOMPLETE = 3  # restic's status for a snapshot that lacks unreadable files
 _CONTACT_S = 60  # since 0.18 restic tries a server for 15 minutes
 _LOOK_S = 0.2
-_CHUNK = 1 << 18
+_CHUNK = 1 << 20
+_GATHER_S = 0.02  # restic writes a line for each file; waking for each would cost more than it does
 _PROGRESS_BYTES = 1 << 16
 _NOT_UTF8 = re.compile("[\udc80-\udcff]")
 _STACK_FRAME = re.compile(r"\S+\.(go|s):\d+|(main|runtime|github\.com|golang\.org)[./]\S+")
@@ -143,6 +145,8 @@ class Restic:
         progress = _Progress(run.pid, patience_s)
         assert run.stdin is not None
         assert run.stdout is not None
+        with suppress(OSError):  # the user's pipes have reached their limit
+            fcntl.fcntl(run.stdout, fcntl.F_SETPIPE_SZ, _CHUNK)
         try:
             with suppress(BrokenPipeError):  # the status says why
                 run.stdin.writelines(feed)  # its buffer completes short writes
@@ -256,6 +260,7 @@ class Restic:
                     elif line.bytes_done:
                         show(line.bytes_done)
                     reading.snapshot = line.snapshot_id[:8] or reading.snapshot
+                time.sleep(0 if reading.snapshot else _GATHER_S)
         if not reading.snapshot:
             raise ResticFailed("backup", " ".join(self._said) or "no snapshot was made")
         reading.saved -= unread

@@ -130,7 +130,9 @@ class BackupWriter:
         found = {name: one.Id for name in named if (one := self._session.find_image(name))}
         self._index.job_images, images = found, {image: name for name, image in found.items()}
         for container in self._containers.values():
-            images |= {one.ImageId: one.Source for one in container.Mounts if one.ImageId}
+            for mount in container.Mounts:
+                if mount.ImageId:
+                    images[mount.ImageId] = f"at {mount.Destination} of {container.Name}"
             images[container.ImageId] = container.Request.Image
         return images
 
