@@ -25,7 +25,9 @@ GOAL_ENTRIES = 2000  # at 1,000 requests a second
 PACE = "function delay() return 15 end"  # milliseconds between a connection's requests
 NGINX = """daemon off; user root; pid /tmp/pid; events {}
 http { access_log off; client_body_temp_path /tmp; proxy_temp_path /tmp; fastcgi_temp_path /tmp;
-    uwsgi_temp_path /tmp; scgi_temp_path /tmp; server { return 200 hello; } }"""
+    uwsgi_temp_path /tmp; scgi_temp_path /tmp;
+    server { listen 80; listen 81; return 200 hello; } }"""
+# Port 81 keeps that row's ended connections, which are tracked for minutes, out of a domain's way.
 PLAIN = """{
 admin off
 skip_install_trust
@@ -37,7 +39,7 @@ reverse_proxy ADDRESS:80
 }
 site.internal:8444 {
 tls internal
-reverse_proxy ADDRESS:80 {
+reverse_proxy ADDRESS:81 {
 transport http {
 keepalive off
 }
