@@ -68,7 +68,7 @@ def backup(turn, quality):
     year, flag = turn.year, turn.server.files / "flags/dump"
     if quality == "failing":
         flag.touch()
-    ledger = frozenset(year.ledger)
+    ledger = frozenset(() if turn.is_beside("lose") else year.ledger)  # it may save an empty engine
     words = ("backup", "--schedule", "off", "--to", *turn.server.repository)
     is_unsure = turn.has_rival or "with-data" in turn.other
     is_done, said = turn.run("sampan", *words, may_fail=quality == "failing" or is_unsure)
