@@ -85,6 +85,17 @@ class EngineApi:
         path = f"/sampan/projects/{quote(project)}/history"
         return list(self.client.get(path, [("failed", "1")]))
 
+    def list_updating(self, project: str) -> list[str]:
+        """Return the ids of the containers that an earlier command is still replacing."""
+        if not self.client.has(UPDATE_FORECAST):
+            return []
+        try:
+            return list(self.client.get(f"/sampan/projects/{quote(project)}/updating"))
+        except EngineError as error:
+            if error.status not in {FORBIDDEN, NOT_FOUND}:  # a proxy for Docker's routes
+                raise
+            return []
+
     def return_data(self, project: str, body: Json) -> dict[str, str]:
         """Return containers' data to before their changes; return the snapshots' names by place."""
         self.client.require(DATA_ROLLBACK, "rollback --with-data")

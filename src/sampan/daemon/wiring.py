@@ -141,7 +141,7 @@ class Daemon:
         )
         routes = [*system.routes(), *EventsRouter(core.events, self._archive).routes()]
         self._compose = _make_compose_routes(core, containers)
-        routes += self._compose.wrap(containers.make_routes())
+        routes += [*self._compose.wrap(containers.make_routes()), *self._compose.routes()]
         self.server = ApiServer(
             [*routes, *make_socket_routes(host_sockets)],
             more_follow=True,

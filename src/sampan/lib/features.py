@@ -21,7 +21,7 @@ PROJECT_FILES = "project-files"  # GET /sampan/files
 RECORDER = "recorder"
 RESTRICTED_SOCKETS = "restricted-sockets"
 TRASH_REPLACE = "trash-replace"
-UPDATE_FORECAST = "update-forecast"  # POST /sampan/containers/{id}/forecast
+UPDATE_FORECAST = "update-forecast"  # a container's `forecast`, and a project's `updating`
 
 _OF_0_1 = (ROLLING_UPDATES, AUTO_UPDATES, BACKUPS)
 _OF_0_2 = (

@@ -13,12 +13,12 @@ from msgspec.structs import replace
 from sampan.engine.containers.record import Container
 from sampan.engine.containers.views.listing import Lister
 from sampan.engine.containers.views.rows import ContainerRow, summarise_row
-from sampan.engine.updates.compose_updates import ComposeStep, ComposeUpdates
+from sampan.engine.updates.compose_updates import ComposeStep, ComposeUpdates, asks_for_rolling
 from sampan.lib.labels import COMPOSE
 from sampan.lib.structs import Collaborator
 from sampan.server.call import EngineCall
 from sampan.server.old_creation import adapt_request
-from sampan.server.routes import EngineRoute, Handler
+from sampan.server.routes import EngineRoute, Handler, answer
 from sampan.wire.container_views import ContainerSummary
 from sampan.wire.containers import CreateRequest
 from sampan.wire.versions import ApiVersion
@@ -35,6 +35,12 @@ _Wrapper = Callable[[Handler, EngineCall], Awaitable[web.StreamResponse]]
 class ComposeUpdateRoutes(Collaborator, kw_only=True):
     updates: ComposeUpdates
     lister: Lister
+
+    def routes(self) -> list[EngineRoute]:
+        return [answer("GET /sampan/projects/{name}/updating", self._list_updating)]
+
+    async def _list_updating(self, call: EngineCall) -> list[str]:
+        return [old.id for old in self.updates.list_underway(call.subject)]
 
     def wrap(self, routes: Iterable[EngineRoute]) -> list[EngineRoute]:
         """Return the routes, with those that Compose calls in an update passing through here."""
@@ -64,7 +70,8 @@ class ComposeUpdateRoutes(Collaborator, kw_only=True):
 
     async def _hear(self, wrapper: Handler, real: Handler, call: EngineCall) -> web.StreamResponse:
         """Call the wrapper while an update waits, and count the call as Compose's."""
-        if not (self.updates.waiting or self.updates.dropped) or call.is_restricted:
+        is_concerned = self.updates.waiting or self.updates.dropped or _HASH in call.text("filters")
+        if not is_concerned or call.is_restricted:
             return await real(call)
         is_exec = "/exec/" in call.request.path  # a hook, whose container the path doesn't name
         project = None if is_exec else self.updates.find_project(call.params.get("id", "?"))
@@ -129,16 +136,20 @@ class ComposeUpdateRoutes(Collaborator, kw_only=True):
         if labels == {_STARTS_FILTER}:
             self.updates.note_listed(project, agent)
         pending = self.updates.list_pending(project, agent)
-        if not pending:
+        outdated = set()
+        if labels == {_HASH}:
+            underway = self.updates.list_underway(project)
+            outdated = {*pending, *(old.id for old in underway if asks_for_rolling(old.own_labels))}
+        if not pending and not outdated:
             return await real(call)
         summaries = []
         for row in await self.lister.rows(filters, everything=True):
-            if row.container.id not in pending:
-                summaries.append(summarise_row(row))
-            elif labels == {_HASH}:
+            if row.container.id in outdated:
                 summaries.append(_show_outdated(row))
-            else:
+            elif row.container.id in pending:
                 summaries.append(_show_successor(row, pending[row.container.id]))
+            else:
+                summaries.append(summarise_row(row))
         return call.reply(summaries)
 
 

@@ -2,6 +2,7 @@
 
 import base64
 import subprocess
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 import trustme
@@ -136,6 +137,26 @@ def test_one_replicas_login_guards_the_site_and_restricted_sockets_hide_it(serve
         assert NAME in shown
         assert login.partition(":")[2] not in shown
     server.sampan("socket", "rm", "proxy")
+
+
+def test_an_update_that_adds_a_login_has_it_in_force_before_the_new_version_runs(server, login):
+    deploy(server, web=describe(server, "open", NAME))
+    server.await_page(NAME, "open")
+    guarded = describe(server, "guarded", NAME, login=login)
+    broken = write_project(server, {"web": guarded | {"command": ["false"]}})
+    assert "was undone" in server.sampan(*broken, "up", "-d", check=False).stderr
+    eventually(lambda: find_service(server, "/") == "open", 20)
+
+    strangers, owners = set(), set()
+    with ThreadPoolExecutor() as threads:
+        deploying = threads.submit(deploy, server, web=guarded)
+        while not deploying.done():
+            strangers.add(find_service(server, "/"))
+            owners.add(find_service(server, "/", headers=sign_in()))
+        deploying.result()
+    assert strangers <= {"open", 401}
+    assert owners <= {"open", "guarded"}
+    assert find_service(server, "/") == 401
 
 
 def test_any_mistake_in_a_login_refuses_the_container(server, login):

@@ -5,6 +5,7 @@ import os
 import socket
 import subprocess
 from contextlib import closing, contextmanager
+from itertools import product
 
 import pytest
 
@@ -263,7 +264,8 @@ def test_a_second_up_says_that_an_update_is_running(shop):
             eventually(lambda: shop.engine.read_state("shop-web-1")["Pid"] == 0, 60)
         finally:
             first.kill()
-    assert "is still running" in shop.run(COMPOSE_2, "2", "up", "-d", "web", status=1)
+    for program, version in ((COMPOSE_2, "2"), *product((*BOTH, SAMPAN), "1")):  # 1 is reverted
+        assert "is still running" in shop.run(program, version, "up", "-d", "web", status=1)
 
 
 @pytest.mark.parametrize("flags", [[], ["--with-data"]])

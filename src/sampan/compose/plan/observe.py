@@ -86,6 +86,7 @@ class ObservedProject(LightRecord, frozen=True, kw_only=True):
     images: Mapping[str, ObservedImage] = {}
     copies: Mapping[str, Mapping[str, str]] = {}  # digests of injected files, by container and path
     stale: Mapping[str, Sequence[str]] = {}  # by container, mounts of files that were replaced
+    updating: frozenset[str] = frozenset()  # the containers that another command is replacing
     knows_files: bool = False  # the engine has said which paths it lacks
     warnings: tuple[str, ...] = ()  # about files that aren't sent
 
@@ -174,11 +175,13 @@ def observe(api: EngineApi, project: Project, images: Sequence[str]) -> Observed
         lambda: [api.find_volume(volume.name) for volume in project.volumes.values()],
         lambda: list_containers(api, project.name, oneoff=True),
         lambda: observe_images(api, images),
+        lambda: api.list_updating(project.name),
     ]
-    networks, volumes, containers, known_images = gather(requests)
+    networks, volumes, containers, known_images, updating = gather(requests)
     return ObservedProject(
         containers=containers,
         networks={item["Name"]: read_network(item) for item in networks if item},
         volumes={item["Name"]: read_volume(item) for item in volumes if item},
         images=known_images,
+        updating=frozenset(updating),
     )

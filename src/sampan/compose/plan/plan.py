@@ -29,7 +29,7 @@ from sampan.compose.plan.ordering import (
     order_services,
 )
 from sampan.compose.plan.resources import plan_resources
-from sampan.errors import InvalidArgument
+from sampan.errors import Conflict, InvalidArgument
 from sampan.lib.records import LightRecord, replace
 
 
@@ -213,7 +213,13 @@ class _Maker:
             return ""
         if policy is Recreate.FORCE:
             return "recreation is forced"
-        return self._difference.reason(service, container)
+        reason = self._difference.reason(service, container)
+        if not reason and container.id in self._observed.updating:
+            raise Conflict(
+                f"an update of {container.name} is still running, and goes on by itself: "
+                "try again when it has ended"
+            )
+        return reason
 
     def _add_existing(
         self,

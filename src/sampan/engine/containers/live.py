@@ -44,6 +44,8 @@ class LiveContainers:
         self.tasks: dict[ContainerId, ContainerTask] = {}
         # Awaited before a run gets a signal that is meant to end it; they must not raise.
         self.stop_observers: list[Callable[[ContainerId], Awaitable[None]]] = []
+        # Awaited before a successor runs whose site gains a login; they raise if it isn't in force.
+        self.guard_loaders: list[Callable[[ContainerId], Awaitable[None]]] = []
         self._exits: _Waiters = {}
         self._removals: _Waiters = {}
         self._attached: _Waiters = {}

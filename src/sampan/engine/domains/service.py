@@ -24,7 +24,8 @@ from sampan.engine.domains.sites import plan_site
 from sampan.engine.domains.targets import WEB_PORTS
 from sampan.engine.domains.views import DomainView, TlsProbe, describe_site
 from sampan.engine.findings import ProblemFinding
-from sampan.errors import SampanError, SystemFailed
+from sampan.errors import SampanError, SystemFailed, Unavailable
+from sampan.lib.ids import ContainerId
 from sampan.lib.log import fields
 from sampan.linux import libc
 
@@ -104,6 +105,21 @@ class Domains(ContainerVerb, kw_only=True):
         async with self._round:
             await self.workers.run(self.proxy.release, place, self.registry.list_all())
             await self._apply()
+
+    async def load_guards(self, successor: ContainerId) -> None:
+        """Put a hidden container's login in force, as no event tells of it. Raises Unavailable."""
+
+        async def follow_undo() -> None:
+            await self.live.starts.until(
+                lambda: successor not in [half.id for half in self.registry.list_halves()]
+            )
+            self.wake()
+
+        self.background.spawn(follow_undo(), what="the login of a successor")
+        async with self._round:
+            await self._apply()
+            if self._failure and self.proxy.pid:
+                raise Unavailable(f"Caddy hasn't taken the new login: {self._failure}")
 
     async def find_strays(self) -> list[ProblemFinding]:
         """Return a problem for each file that has no effect: it may be meant as a guard."""

@@ -21,7 +21,7 @@ from sampan.engine.containers.features import ContainerFeature, RunSetting
 from sampan.engine.containers.kinds import SERVICE_LABEL
 from sampan.engine.containers.record import Container
 from sampan.engine.domains.routes import DomainRoute, list_names, list_redirects, list_routes
-from sampan.errors import Conflict, InvalidArgument
+from sampan.errors import Conflict, InvalidArgument, Unavailable
 from sampan.lib.labels import (
     COMPOSE,
     DOMAIN,
@@ -184,7 +184,21 @@ class DomainTargets(ContainerFeature, kw_only=True):
         leads_outside = outward and (outward.host_interface or outward.driver == OVERLAY)
         if not leads_outside and container.host.NetworkMode != HOST and list_routes(container):
             raise DomainUnreachable(container, "is on no bridge network that leads outside")
+        if self._gains_login(container):
+            if not self.live.guard_loaders:
+                raise Unavailable("the engine is still starting, and can't guard the site yet")
+            for load in self.live.guard_loaders:
+                await load(container.id)
         return run
+
+    def _gains_login(self, container: Container) -> bool:
+        """Return whether a successor has a login, and will take over an open container's slot."""
+        old = self.registry.find(container.part.other) if container.succession else None
+        if old is None:
+            return False
+        open_places = {route.place for route in list_routes(old) if route.login is None}
+        guarded = {route.place for route in list_routes(container) if route.login is not None}
+        return bool(open_places & guarded)
 
     def claim(self, container: Container) -> None:
         """Raise Conflict if another project has one of the starting container's names."""

@@ -32,7 +32,7 @@ from msgspec.structs import replace
 
 from sampan.engine.containers.create.create import CreatedContainer
 from sampan.engine.containers.create.validate import parse_container_mode
-from sampan.engine.containers.record import Container
+from sampan.engine.containers.record import RETIRED, UNDONE, Container
 from sampan.engine.containers.run.rename import Renamer
 from sampan.engine.containers.verb import ContainerVerb
 from sampan.engine.updates.policy import ReplacePolicy, read_policy
@@ -42,6 +42,7 @@ from sampan.errors import Conflict, NotModified, SampanError
 from sampan.lib.ids import ContainerId, short
 from sampan.lib.labels import COMPOSE, UPDATE_SETTING, read_labels
 from sampan.wire.containers import CreateRequest, HostSettings
+from sampan.wire.replacement import AUTO_UPDATE
 
 SILENCE_S = 30.0  # without a call of Compose about the project
 LONGEST_WAIT_S = 1800.0  # backups wait for an update
@@ -100,7 +101,7 @@ class ComposeUpdates(ContainerVerb, kw_only=True):
     def find_replaced(self, name: str, request: CreateRequest) -> Container | None:
         """Return the container that this creation of Compose's is to update, if it can be one."""
         labels = read_labels(request.Labels)
-        if f"{COMPOSE}replace" not in labels or labels.get(f"{UPDATE_SETTING}order") != "rolling":
+        if f"{COMPOSE}replace" not in labels or not asks_for_rolling(labels):
             return None
         old = self.registry.find(name.partition("_")[2])
         if old is None or name != f"{short(old.id)}_{old.name}" or old.succession:
@@ -288,6 +289,23 @@ class ComposeUpdates(ContainerVerb, kw_only=True):
                 successors[update.old.id] = update.new
         return successors
 
+    def list_underway(self, project: str) -> list[Container]:
+        """Return the containers that a command's update is about to replace, whoever waits for it.
+
+        An `up` whose file matches such a container must not take it for up to date.
+        """
+        underway = []
+        for half in self.registry.list_halves():
+            old = self.registry.find(half.part.other)
+            if old is None or old.project != project or half.part.role in {RETIRED, UNDONE}:
+                continue
+            update = self.waiting.get(old.id)
+            change = self.replacer.histories.find_change(old)
+            is_automatic = change is not None and change.Command == AUTO_UPDATE
+            if not is_automatic and (update is None or update.step is ComposeStep.STARTED):
+                underway.append(old)
+        return underway
+
     def note_listed(self, project: str, agent: str) -> None:
         """Note that Compose has learnt whom to start."""
         for update in self._list_of(project, agent):
@@ -358,6 +376,10 @@ class ComposeUpdates(ContainerVerb, kw_only=True):
             return self.registry.find(text)
         except SampanError:  # the real verb says what is wrong with the name
             return None
+
+
+def asks_for_rolling(labels: Mapping[str, str]) -> bool:
+    return labels.get(f"{UPDATE_SETTING}order") == "rolling"
 
 
 def _refuse_second(name: str) -> Conflict:
