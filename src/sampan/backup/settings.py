@@ -57,7 +57,10 @@ def check_places(settings: BackupSettings, given: Mapping[str, object], engine: 
         if is_pattern(name):
             continue
         if not name.startswith("/"):
-            raise InvalidArgument(f"no such volume: {name}", hint=f"for a folder, write ./{name}")
+            hint = f"for a folder, write ./{name}"
+            if name in chosen.exclude:
+                hint += f"; for all of that name, '**/{name}'"
+            raise InvalidArgument(f"no such volume: {name}", hint=hint)
         if name in chosen.include and not os.path.lexists(name):
             raise InvalidArgument(f"{name} doesn't exist on the engine's machine")
     folder = os.path.realpath(chosen.repository) if chosen.repository.startswith("/") else ""

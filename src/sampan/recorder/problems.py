@@ -122,7 +122,9 @@ class Problems:
             service = next((name for name in problem.concerns if name in updates), "")
             teller = service or subject
             waited_s = now_s - self._opened_s.get(teller, 0)
-            if problem.is_announced or waited_s < self._choose_delay_s(self.open[teller]):
+            has_settled = waited_s >= self._choose_delay_s(self.open[teller])
+            is_over = bool(service and problem.ending)  # so `status` must not show it any longer
+            if problem.is_announced or not (has_settled or is_over):
                 continue
             told = (*problem.told, problem.fault.What)[-_MOST_TOLD:]
             self.open[subject] = replace(
