@@ -15,6 +15,9 @@ TURNS = 15
 TURN_S = 3
 RECORDED = "recorded"
 UNRECORDED = "unrecorded"
+# A line that begins with `log` keeps the engine from adding its own. `skip_log` would spare Caddy
+# only the writing, which is a third of the cost.
+_UNLOGGED = r"vars {\nlog none\n}\n"
 
 
 def measure_sites():
@@ -45,7 +48,7 @@ def measure_busy_site(outcome):
     with open_site_night(calm="4s") as night:
         server = night.engine
         server.shell("mkdir -p /etc/sampan/domains")
-        server.shell(f"echo skip_log >/etc/sampan/domains/{UNRECORDED}.test.caddy")
+        server.shell(f"printf '{_UNLOGGED}' >/etc/sampan/domains/{UNRECORDED}.test.caddy")
         server.shell(f"echo 127.0.0.1 {RECORDED}.test {UNRECORDED}.test >>/etc/hosts")
         night.serve("busy", domain=f"{RECORDED}.test:80,{UNRECORDED}.test:80")
         rates = {RECORDED: [], UNRECORDED: []}
