@@ -6,6 +6,8 @@ import runpy
 import pytest
 
 from arch.sources import ROOT
+
+# pytest finds the fixture `_parse_only` by its imported name.
 from arch.test_document_commands import _parse_only, list_complaints, list_ours  # noqa: F401
 from sampan.cli.commands.help.examples import read_examples
 from sampan.cli.commands.help.label_texts import TEXTS

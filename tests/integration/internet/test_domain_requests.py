@@ -18,6 +18,7 @@ from integration.internet.test_domain_guards import either, list_problems  # noq
 from integration.internet.test_domains import forget_sites, machine, run_site, server  # noqa: F401
 from sampan.engine.domains.targets import derive_first_slot
 
+# Fixtures are imported by name (F401), and the tests' parameters repeat them (F811).
 # ruff: noqa: F811
 pytestmark = pytest.mark.timeout(240)
 
