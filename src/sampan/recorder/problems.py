@@ -107,12 +107,19 @@ class Problems:
         return is_new_exit and problem.fault.ContainerId in self._awaited
 
     def _follow_rename(self, fact: RecordedFact) -> None:
+        """Move a problem to the new name, also that of another version of the same service."""
         problem = self.open.get(fact.Former)
-        if problem and problem.fault.ContainerId == fact.ContainerId:
-            self._forget(fact.Former)
-            command = facts.make_command("why", fact.Subject)
-            fault = replace(problem.fault, Subject=fact.Subject, Command=command)
-            self.open[fact.Subject] = replace(problem, fault=fault, ending=None)
+        if problem is None:
+            return
+        was_removed = problem.ending is not None and problem.ending.Kind == facts.REMOVED
+        if was_removed and problem.fault.ContainerId != fact.ContainerId:
+            return  # a stranger has taken the name since
+        opened_s = self._opened_s.get(fact.Former, 0)
+        self._forget(fact.Former)
+        command = facts.make_command("why", fact.Subject)
+        fault = replace(problem.fault, Subject=fact.Subject, Command=command)
+        self.open[fact.Subject] = replace(problem, fault=fault, ending=None)
+        self._opened_s[fact.Subject] = opened_s
 
     def announce_due(self, now_s: float, day_time_s: float = 0) -> list[RecordedFact]:
         """Mark the problems that have settled as announced, and return them."""

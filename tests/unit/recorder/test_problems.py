@@ -1,6 +1,7 @@
 """When problems begin and end, and which fact heads a story."""
 
 import pytest
+from msgspec.structs import replace
 
 from sampan.engine.containers.record import RunState
 from sampan.errors import InvalidArgument
@@ -170,3 +171,21 @@ def test_an_awaited_run_is_a_problem_only_if_it_stays(kinds, is_removed):
     if is_removed:
         problems.take(FactEntry(fact("removed")), 30)
     assert len(problems.announce_due(60)) == len(problems.open) == (not is_removed)
+
+
+@pytest.mark.parametrize("kind", ["exited", "update-failed"])
+def test_a_problem_follows_the_rename_of_its_service_s_present_container(kind):
+    problems = make_problems()
+    problems.take(FactEntry(fact(kind, ContainerId="another version")), 100)
+    renamed = RecordedFact(Subject="crate", Kind="other", Time=1, What="was renamed", Former="box")
+    problems.take(FactEntry(renamed), 101)
+    assert list(problems.open) == ["crate"]
+    assert problems.announce_due(101) == []
+    assert [told.Command for told in problems.announce_due(105)] == ["sampan why crate"]
+
+
+def test_a_removed_container_s_problem_does_not_follow_a_namesake():
+    problems = make_problems("exited", "removed")
+    renamed = fact("other", ContainerId="namesake", Former="box")
+    problems.take(FactEntry(replace(renamed, Subject="crate")), 1)
+    assert list(problems.open) == ["box"]
