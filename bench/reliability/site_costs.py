@@ -11,8 +11,8 @@ from programs import program
 
 SITES = 50
 IDLE_S = 300  # in which each site is asked through Caddy too
-TURNS = 15
-TURN_S = 3
+TURNS = 60  # many short ones, since the machine's speed drifts
+TURN_S = 1
 RECORDED = "recorded"
 UNRECORDED = "unrecorded"
 # A line that begins with `log` keeps the engine from adding its own. `skip_log` would spare Caddy

@@ -44,6 +44,8 @@ _OF_VISITORS = (
     *("request>transfer_encoding", "resp_headers", "user_id", "bytes_read", "size"),
 )
 _FORGOTTEN = "\n".join(f"{field} delete" for field in _OF_VISITORS)
+# Caddy encodes each request for every log that could get an error of it, and errors name visitors.
+_WITHOUT_REQUESTS = "format filter {\nwrap json\nfields {\nrequest delete\n}\n}"
 _OPTIONS = f"""admin {ADMIN}
 storage file_system {HOME}/{STORAGE}
 skip_install_trust
@@ -53,6 +55,7 @@ roll_size 5MiB
 roll_keep 1
 }}
 level WARN
+{_WITHOUT_REQUESTS}
 }}
 log certificates {{
 output file {HOME}/{CERTIFICATE_LOG} {{
@@ -60,6 +63,7 @@ roll_size 1MiB
 roll_keep 1
 }}
 include tls.obtain tls.renew tls.issuance http.acme_client
+{_WITHOUT_REQUESTS}
 }}
 log requests {{
 include http.log.access
