@@ -19,7 +19,7 @@ from bench.reliability.year.services import CONTAINERS, DB, NOTES, SERVICES, STO
 from bench.reliability.year.turn import rule
 
 BACKUP, RESTORE_TEST, JOB = "the backup", "the restore test", "job tidy"  # subjects of alerts
-_ONE_AT_A_TIME = "backup test lose"
+_ONE_AT_A_TIME = "backup test lose restore"
 _TIDY = "test ! -e /flags/job && cat /flags/number >>/ledger/records"
 
 
@@ -107,7 +107,7 @@ def _expect_outcome(turn, subject, is_done, cause):
         turn.expect_alerts(subject, is_sure=is_sure and not was_open, cause=cause)
 
 
-@rule(rivals=f"prune restore {_ONE_AT_A_TIME}", points="starting, starting 2, removing, request 3")
+@rule(rivals=f"prune {_ONE_AT_A_TIME}", points="starting, starting 2, removing, request 3")
 def test(turn):
     if turn.year.saved:
         words = ("backup", "test", "--from", *turn.server.repository)

@@ -4,7 +4,7 @@ import shlex
 
 from bench.reliability.year.laws import Sight
 from bench.reliability.year.model import ABSENT, RUNNING, Content, choose, perhaps
-from bench.reliability.year.rules import CHANGERS, REMOVERS, START, STOP, roll_back
+from bench.reliability.year.rules import CHANGERS, REMOVERS, START, STOP, roll_back, update
 from bench.reliability.year.services import (
     ALIASES,
     CONTAINERS,
@@ -129,12 +129,16 @@ def set_back(turn, store):
     year = turn.year
     memory = year.memory[store]
     marks = memory.last_marks
-    turn.run(*shlex.split(year.data_problems[store]))
+    words = shlex.split(year.data_problems[store])
+    turn.run(*words)
+    for subject in (SUBJECTS[store], DATA_SUBJECTS[store]):  # of the step before
+        turn.expect_alerts(subject, is_sure=False, most=3)
+    if words[1] == "why":  # another writer has prevented the snapshot: only a new version helps
+        update(turn, store, "good")
+        return
     turn.drops.add(store)
     turn.effects[store] += [STOP, choose(data=memory.earlier_data)]
     turn.effects[store].append(START if turn.before[store].phase == RUNNING else perhaps(START))
-    for subject in (SUBJECTS[store], DATA_SUBJECTS[store]):  # of the step before
-        turn.expect_alerts(subject, is_sure=False, most=3)
 
     def check(_seen, _now):
         turn.claim(store not in year.data_problems, "a problem's command ends the problem")

@@ -189,7 +189,7 @@ def roll_back(turn, service, name, *, with_data=False):
         turn.drops.add(store)
         users = sorted({service, store})
         effects = [*((one, STOP) for one in users), (store, return_data), *effects, (store, START)]
-    elif not is_done and turn.before[service].phase != RUNNING:
+    if not is_done and (with_data or turn.before[service].phase != RUNNING):
         effects.append((service, STOP))
     for affected, effect in effects:
         turn.effects[affected].append(effect if is_done else perhaps(effect))
@@ -244,7 +244,7 @@ def crash(turn, service):
 
 @rule(
     "shop, notes",
-    rivals=f"up update rollback guest restore {REMOVERS}",
+    rivals=f"up update rollback guest restore snapshot {REMOVERS}",
     points=f"{_REQUESTS}, request 4, request 5, removing, removing 2",
 )
 def down(turn, target):

@@ -112,11 +112,12 @@ class EngineRestorer:
         steps = self._session.steps
         steps.total = len(groups) + 2
         places = self._files.list_places() if self._request.replace else []
-        with self._files.be_alone(places):  # all at once, so that a project isn't replaced in part
-            for group in groups:
-                steps.begin(f"Restoring the files of {group.name}")
-                self._files.restore_trees(group.trees)
-        self._restore_objects()
+        with self._session.keeping(volume.Name for volume in self._wanted.Volumes):
+            with self._files.be_alone(places):  # all at once: no project is replaced in part
+                for group in groups:
+                    steps.begin(f"Restoring the files of {group.name}")
+                    self._files.restore_trees(group.trees)
+            self._restore_objects()
 
     def _restore_config(self) -> None:
         """Restore daemon.json as a copy in the backups' folder."""

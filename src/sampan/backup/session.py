@@ -1,7 +1,7 @@
 """The things that every job works with: the engine, the repository, and the way to the user."""
 
 from collections.abc import Iterable, Iterator
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from pathlib import Path
 
 import msgspec
@@ -65,6 +65,15 @@ class BackupSession(Struct, frozen=True):
             yield
         except (SampanError, OSError) as error:
             self.problems.update(dict.fromkeys(subjects, explain(error)))
+
+    @contextmanager
+    def keeping(self, volumes: Iterable[str]) -> Iterator[None]:
+        """Keep volumes from a prune during the block, in which their containers are created."""
+        held = self.client.post_raw("/backups/kept", body=list(volumes))
+        answer = held.chunks()  # which closes the request when it is dropped
+        with closing(held):
+            next(answer)
+            yield
 
     def choose_backup(self, wanted: str, until_s: int = 0) -> ResticSnapshot:
         """Return the backup with the `wanted` id. Without one that is this engine's last backup

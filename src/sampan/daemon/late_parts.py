@@ -97,7 +97,7 @@ async def make_late_parts(
     backups = BackupService(results, core.instance.exec_root / "backup.sock")
     domains = DomainWiring(core)
     coverage = _make_coverage(core, parts, results, stored_jobs, domains)
-    pauses = BackupPauses(**core.shared)
+    pauses = BackupPauses(**core.shared, volumes=parts.volumes)
     await pauses.end_visible(results.folder / "paused.json")
     advise_on_firewall(core)
     recorder = _start_recorder(core, parts, containers, coverage)

@@ -134,6 +134,7 @@ class VolumeCopier(ContainerVerb, kw_only=True):
         async with self._holding(name) as (volume, place):
             await self.workers.run(VolumeSnapshots(volume).get, asked)
             async with self.claims.be_alone([place], "rolled back"):
+                await self.claims.check_closed([place])
                 return await self.swap_in(name, asked, progress)
 
     async def swap_in(self, name: str, asked: str, progress: CopyState) -> str:

@@ -9,7 +9,6 @@ from msgspec.structs import replace
 from sampan.engine.containers import kinds
 from sampan.engine.containers.record import Container
 from sampan.engine.findings import ProblemFinding
-from sampan.lib.text.latepattern import compile_late
 from sampan.wire.recorder.commands import join_command
 from sampan.wire.recorder.records import RecordedFact
 from sampan.wire.recorder.wording import format_span, tell
@@ -36,7 +35,6 @@ DISMISSED = "dismissed"  # the `Ending` of one that its owner has put away
 QUOTING = (UNHEALTHY, UPDATE_FAILED, OVER)  # the kinds that may hold a container's output
 FAILING_CHECK = ": its health check fails"
 
-_PASSING_NAME = compile_late(r"^[0-9a-f]{12}_")  # as Compose names a replacement
 _CONTROLS = (*range(32), *range(127, 160))
 _REORDERING = (0x61C, 0x200E, 0x200F, *range(0x202A, 0x202F), *range(0x2066, 0x206A))
 _SHOWN = {code: " " if code == 9 else None for code in (*_CONTROLS, *_REORDERING)}
@@ -119,7 +117,7 @@ def drop_quote(fact: RecordedFact) -> RecordedFact:
 
 def get_name(container: Container) -> str:
     """Return the name by which users know a container, also while an update changes it."""
-    return _PASSING_NAME.sub("", container.known_name)
+    return kinds.INTERIM_NAME.sub("", container.known_name)
 
 
 def find_subject(container: Container) -> str:

@@ -4,6 +4,7 @@ import json
 import socket
 import subprocess
 import sys
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
@@ -16,8 +17,10 @@ from integration.backup.scenes import (
     run_restic,
     write_files,
 )
-from integration.engine.scenes import list_states, refuse, start_script, write_project
-from integration.harness import BUSYBOX, running_engine
+from integration.engine.scenes import list_states, refuse, start_script, tidy, write_project
+from integration.harness import BUSYBOX, Engine, eventually, running_engine
+from integration.points.holds import StoppingPoints
+from sampan.lib.concurrency.points import StoppingPoint
 
 pytestmark = pytest.mark.timeout(600)
 
@@ -181,3 +184,33 @@ def test_a_restore_has_its_place_alone_while_it_fetches(engine, tmp_path):
     with serving_repository(tmp_path / "repository", before_each=before_each) as port:
         engine.sampan("restore", "--from", f"rest:http://127.0.0.1:{port}/", "--replace", "pgv")
     assert "is being restored" in "".join(answers)
+
+
+def test_nothing_is_replaced_under_a_program_of_the_host(engine):
+    engine.docker("run", "--name=once", "-v", "books:/d", BUSYBOX, "touch", "/d/ledger")
+    engine.sampan("backup")
+    engine.sampan("volume", "snapshot", "books", "early")
+    with (engine.home / "data/volumes/books/_data/ledger").open("a"):
+        for command in ("restore --replace books", "volume rollback books early"):
+            assert "writes to a file in" in engine.sampan(*command.split(), check=False).stderr
+    engine.sampan("restore", "--replace", "books")
+
+
+def test_a_prune_spares_the_volumes_that_a_restore_has_brought_back(tmp_path):
+    engine = Engine()
+    points = StoppingPoints(engine.home)
+    engine.program = points.program
+    repository = make_repository(tmp_path)
+    with engine.running():
+        for name in ("first", "second"):
+            engine.docker("run", "--name", name, "-v", f"{name}:/d", BUSYBOX, "touch", "/d/row")
+        engine.sampan("backup", "--schedule", "off", "--to", *repository)
+        tidy(engine)
+        with points.hold(StoppingPoint.SETTING_BACK, visit=2) as hold, ThreadPoolExecutor() as pool:
+            restore = pool.submit(engine.sampan, "restore", "--from", *repository)
+            eventually(hold.is_reached)
+            pruned = engine.docker("volume", "prune", "-af").stdout
+            hold.end()
+            restore.result()
+        assert "Deleted Volumes" not in pruned
+        assert len(list(engine.home.glob("data/volumes/*/_data/row"))) == 2

@@ -15,6 +15,7 @@ STEPS = 20
 # Steps that have found a fault, and that no simpler test repeats.
 FOUND = """
 update db broken docker-compose & kill KILL at set-back  # db's successor was taken for a migration
+release notes good & update notes good at held-still  # the owner's removal gave an alert
 """
 
 

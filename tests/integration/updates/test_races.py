@@ -8,6 +8,7 @@ import pytest
 from integration.harness import BUSYBOX, Engine, eventually
 from integration.points.holds import StoppingPoints
 from sampan.lib.concurrency.points import StoppingPoint
+from sampan.wire.replacement import AUTO_UPDATE
 
 CONFIG = {
     "Image": BUSYBOX,
@@ -95,3 +96,26 @@ def check_both_succeeded(engine, replacing, starting):
     answer.read()  # to the update's end
     assert engine.read_state("idle")["Running"]
     assert engine.call("GET", "/info")["ContainersRunning"] == 1
+
+
+def test_a_change_stays_on_record_while_another_one_of_its_project_begins(engine):
+    history = "/sampan/projects/site/history"
+    config = CONFIG | {"Labels": CONFIG["Labels"] | {"com.docker.compose.project": "site"}}
+    for name in ("web", "db"):
+        engine.call("POST", f"/containers/create?name={name}", config)
+    engine.call("POST", history, {"Command": "up", "Containers": ["web"]})
+    engine.call("POST", history, {"Command": AUTO_UPDATE, "Containers": ["db"]})
+    engine.request("POST", "/sampan/containers/web/replace", {"Config": config})
+    engine.call("POST", history, {"Error": "a later step of `up` has failed"})
+    engine.request("POST", "/sampan/containers/db/replace", {"Config": config})
+    changes = engine.call("GET", f"{history}?failed=1")
+    assert [change["Replaced"][0]["Name"] for change in changes] == ["web", "db"]
+    assert not any(change.get("Failed") for change in changes)
+
+
+def test_a_replacement_that_compose_gave_up_stays_out_of_the_trash(engine):
+    config = CONFIG | {"Labels": {"com.docker.compose.replace": "web-1"}}
+    for name in ("site-web-1", "0123456789ab_site-web-1"):
+        engine.call("POST", f"/containers/create?name={name}", config)
+        engine.call("DELETE", f"/containers/{name}")
+    assert engine.call("GET", "/trash")["Items"][0]["Name"] == "site-web-1"

@@ -95,9 +95,11 @@ class RestoreTrial:
             check_memory(session.client, started)
         mounted = [index.find_tree(mount.Source) for old in started for mount in old.Mounts]
         own = [tree for group in groups for tree in group.trees]
-        sources = self._restore_files(list(dict.fromkeys(filter(None, own + mounted))))
-        check_memory(session.client, started)
-        failures = self._create(started, sources)
+        trees = list(dict.fromkeys(filter(None, own + mounted)))
+        with session.keeping(copies.name_copy(tree.volume) for tree in trees if tree.volume):
+            sources = self._restore_files(trees)
+            check_memory(session.client, started)
+            failures = self._create(started, sources)
         created = [old for old in started if old.Name not in failures]
         absent = [old for old in neighbours if old not in started]
         failures |= CopyStarter(session, created, absent, index.dump_sizes).run()

@@ -3,6 +3,7 @@
 from enum import Enum, auto
 
 from sampan.engine.auto_updates.installer import MigrationFailed
+from sampan.engine.containers.claims.claims import DataClaimed, HoldOvertaken
 from sampan.engine.containers.registry import NoSuchContainer
 from sampan.engine.containers.run.remove import RemovalInProgress
 from sampan.engine.updates.readiness import UpdateCalledOff
@@ -30,6 +31,8 @@ def classify(error: SampanError) -> FaultKind:
         case ReplaceFailed() | MigrationFailed() | UpdateCalledOff():
             return FaultKind.TOLD
         case Unavailable() | NoSuchImage():  # a prune may come between a pull and the image's use
+            return FaultKind.PASSING
+        case HoldOvertaken() | DataClaimed():  # a user's command has spoilt the snapshot
             return FaultKind.PASSING
         case ErrorAnswer() if error.status == 429 or error.status >= 500:
             return FaultKind.PASSING

@@ -2,7 +2,7 @@
 
 import asyncio
 from collections.abc import AsyncGenerator, Collection, Sequence
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from pathlib import Path
 
 import msgspec
@@ -12,12 +12,14 @@ from sampan.engine.containers.claims.claims import UPDATE_ENDS_S
 from sampan.engine.containers.claims.freeze import Hold
 from sampan.engine.containers.registry import PATIENCE_S
 from sampan.engine.containers.run.pause import Pauser
+from sampan.engine.volumes import Volumes
 from sampan.errors import Conflict, NotFound
 from sampan.lib.concurrency.points import StoppingPoint, pass_point
 from sampan.volumes.places import DataPlace
 
 
-class BackupPauses(Pauser):
+class BackupPauses(Pauser, kw_only=True):
+    volumes: Volumes
     _holds: dict[str, Hold] = msgspec.field(default_factory=dict)
 
     async def hold(self, wanted: PauseRequest, ids: Collection[str]) -> AsyncGenerator[bytes, None]:
@@ -39,11 +41,20 @@ class BackupPauses(Pauser):
     async def keep_alone(self, paths: Sequence[str]) -> AsyncGenerator[bytes, None]:
         """Have the paths for a restore, yield a line, and keep them until the generator is closed.
 
-        Raises DataInUse and DataClaimed instead.
+        Raises DataInUse, DataClaimed and DataHeldOpen instead.
         """
         places = await self._locate(paths)
         async with self.claims.be_alone(places, "restored", patience_s=PATIENCE_S):
+            await self.claims.check_closed(places)
             await pass_point(StoppingPoint.SETTING_BACK)
+            yield b"{}\n"
+            await asyncio.Event().wait()
+
+    async def keep_volumes(self, names: Sequence[str]) -> AsyncGenerator[bytes, None]:
+        """Yield a line, and let nobody remove these volumes until the generator is closed."""
+        with ExitStack() as held:
+            for name in names:
+                held.enter_context(self.volumes.held(name))
             yield b"{}\n"
             await asyncio.Event().wait()
 

@@ -9,11 +9,13 @@ from collections.abc import Mapping
 from msgspec import Struct
 
 from sampan.lib.labels import BACKUP_TRIAL, COMPOSE, TASK_LABEL
+from sampan.lib.text.latepattern import compile_late
 
 JOB_LABEL = "com.docker.job.id"
 PROJECT_LABEL = f"{COMPOSE}project"
 SERVICE_LABEL = f"{COMPOSE}service"
 TRIAL_NAME = "sampan-restore-test"  # begins the names of all that the restore test makes
+INTERIM_NAME = compile_late(r"^[0-9a-f]{12}_")  # as Compose names a replacement
 
 _ONE_OFF_LABEL = f"{COMPOSE}oneoff"
 _SWARM_SERVICE_LABEL = "com.docker.swarm.service.name"

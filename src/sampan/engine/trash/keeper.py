@@ -4,12 +4,13 @@ from collections.abc import Awaitable, Callable
 from contextlib import AbstractContextManager, suppress
 
 from sampan.engine.containers import record
-from sampan.engine.containers.kinds import HALF
+from sampan.engine.containers.kinds import HALF, INTERIM_NAME
 from sampan.engine.containers.record import Container
 from sampan.engine.containers.verb import ContainerVerb
 from sampan.engine.trash.rules import CONTAINER, find_client, removing_for
 from sampan.engine.trash.store import Trash, plan_entry
 from sampan.engine.volumes import VolumeInUse, Volumes
+from sampan.lib.labels import COMPOSE
 
 
 class TrashKeeper(ContainerVerb, kw_only=True):
@@ -20,7 +21,7 @@ class TrashKeeper(ContainerVerb, kw_only=True):
         images = {container.image_id, *(point.image_id for point in container.mounts)} - {""}
         labels = container.own_labels
         entry = plan_entry(CONTAINER, container.id, container, labels, images=tuple(images))
-        if entry is None or not container.kind.is_trashed:
+        if entry is None or not container.kind.is_trashed or _is_abandoned(container):
             await commit()
             return False
         async with self.trash.receiving({entry: record.encode(container)}) as kept:
@@ -41,3 +42,10 @@ class TrashKeeper(ContainerVerb, kw_only=True):
                 with removing_for(entry.client), suppress(VolumeInUse):
                     await self.volumes.remove(name)
         return self.trash.claimed()
+
+
+def _is_abandoned(container: Container) -> bool:
+    """Tell whether Compose made the container as a replacement, and never used it."""
+    is_replacement = f"{COMPOSE}replace" in container.own_labels
+    has_interim_name = bool(INTERIM_NAME.match(container.name))
+    return is_replacement and has_interim_name and not container.state.started_ns

@@ -7,7 +7,7 @@ replaced at first stays.
 """
 
 import re
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import AsyncExitStack, suppress
 from functools import partial
 
@@ -178,7 +178,7 @@ class DataRollback(ContainerVerb, kw_only=True):
                     with suppress(NotModified):
                         await self.replacer.stopper.stop(user.id)
                         restarts.push_async_callback(self._start, user)
-                await self._refuse_open_files(chosen)
+                await self.claims.check_closed(chosen)
                 await pass_point(StoppingPoint.SETTING_BACK)
                 await self._restore_places(chosen)
             restarts.pop_all()
@@ -202,14 +202,6 @@ class DataRollback(ContainerVerb, kw_only=True):
             except SampanError as error:
                 failures.append(error.message)
         return failures
-
-    async def _refuse_open_files(self, places: Collection[DataPlace]) -> None:
-        """Raise Conflict if a program of the host would go on writing to a replaced file."""
-        for place in places:
-            find = partial(self.data.get_snapshots(place).find_holder, writers_only=True)
-            if holder := await self.workers.run(find):
-                message = f"nothing was set back: {holder} writes to a file in {place.name}"
-                raise Conflict(message, hint="stop it first")
 
     async def _restore_places(self, chosen: Chosen) -> None:
         kept_name = name_replaced()

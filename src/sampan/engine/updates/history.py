@@ -3,7 +3,8 @@
 A history's key is `Container.history_key`, so it follows a container through `rename`.
 
 A client notes a change before it begins, so that no crash loses it. A noted container counts as
-replaced once it is gone; the next note drops those that still exist. A history ends with its
+replaced once it is gone. One that still exists is dropped when its client has failed, or by a later
+note of it: other changes of the project may run side by side. A history ends with its
 project's last container: a rollback after `down` and `up` would go to some much older version.
 """
 
@@ -30,12 +31,13 @@ from sampan.lib.go import gotime
 from sampan.lib.units import NANOS
 from sampan.store.metadata import Documents
 from sampan.volumes.snapshots import BEFORE_UPDATE, KEPT_NS, format_time
-from sampan.wire.replacement import FailedUpdate, ProjectChange, ReplacedContainer
+from sampan.wire.replacement import AUTO_UPDATE, FailedUpdate, ProjectChange, ReplacedContainer
 
 KIND = "project-history"  # of the documents
 KEPT = 10
 IMAGES_KEPT_S = 30 * 86400  # but for those of the last change
 RETRY_S = 3600
+UNDERWAY_S = 86400  # for which a change may still come to its containers
 
 
 class ProjectHistories(ContainerVerb, kw_only=True):
@@ -233,8 +235,8 @@ class ProjectHistories(ContainerVerb, kw_only=True):
         data of the containers in `snapshot`, and of their dependencies.
         """
         async with self._writing:
-            changes = _keep_last(self._drop_spared(project))
             going = list(map(self.registry.get, containers))
+            changes = _keep_last(self._drop_spared(project, going))
             change = _find_noted(changes, joining)
             if change is not None:
                 added = [await self._describe(container) for container in going]
@@ -247,11 +249,21 @@ class ProjectHistories(ContainerVerb, kw_only=True):
         if change is not None and snapshot:
             await self.data.save_all(list(map(self.registry.get, snapshot)), change.Snapshot)
 
-    def _drop_spared(self, project: str) -> list[ProjectChange]:
-        """Return the stored changes without the containers that they never came to."""
+    def _drop_spared(self, project: str, going: Sequence[Container]) -> list[ProjectChange]:
+        """Return the stored changes without the containers that they will never come to.
+
+        A note with no container `going` is a client's last word.
+        """
+        noted_again = {container.id for container in going}
+        since_s = gotime.now_ns() // NANOS - UNDERWAY_S
         changes: list[ProjectChange] = []
         for change in self._changes.get(project, ()):
-            replaced = [former for former in change.Replaced if not self._was_spared(former.Id)]
+            is_over = change.Time < since_s or not (going or change.Command == AUTO_UPDATE)
+            replaced = [
+                former
+                for former in change.Replaced
+                if not ((is_over or former.Id in noted_again) and self._was_spared(former.Id))
+            ]
             if replaced or change.Failed:
                 changes.append(replace(change, Replaced=replaced))
         return changes
@@ -298,21 +310,27 @@ class ProjectHistories(ContainerVerb, kw_only=True):
                 self._changes[old.history_key] = changes
 
     async def note_error(self, project: str, error: str, *, has_migrated: bool = False) -> None:
-        """Enter why the last change ended before it came to the containers that are left.
+        """Enter why a client's last change ended before it came to the containers that are left.
 
-        If it `has_migrated` data, all of its services have traces for `rollback --with-data`.
+        If an automatic update `has_migrated` data, its last change is meant, and all of its
+        services have traces for `rollback --with-data`.
         """
         async with self._writing:
-            *changes, last = self._changes.get(project) or [_begin_change((), "")]
-            if last.Failed and not has_migrated:
+            changes = list(self._changes.get(project, ()))
+            meant = [
+                change for change in changes if (change.Command == AUTO_UPDATE) == has_migrated
+            ]
+            if not meant or (meant[-1].Failed and not has_migrated):
                 return
+            last = meant[-1]
             failed = {failure.Service: replace(failure, LeftTraces=True) for failure in last.Failed}
             for former in last.Replaced:
                 if self._was_spared(former.Id):
                     service = _get_service(former)
                     failed.setdefault(service, FailedUpdate(Service=service, Reason=error))
             if failed:
-                await self._store(project, [*changes, replace(last, Failed=list(failed.values()))])
+                changes[changes.index(last)] = replace(last, Failed=list(failed.values()))
+                await self._store(project, changes)
 
     async def note_data_returned(
         self, project: str, numbers: Collection[int], containers: Sequence[Container]

@@ -33,10 +33,15 @@ def make_backup_routes(
         """Answer when nobody uses the paths, and let nobody start to until the client leaves."""
         return await streams.send_bytes(call, pauses.keep_alone(await call.body(list[str])), JSON)
 
+    async def keep_volumes(call: EngineCall) -> web.StreamResponse:
+        """Answer, and let nobody remove the named volumes until the client leaves."""
+        return await streams.send_bytes(call, pauses.keep_volumes(await call.body(list[str])), JSON)
+
     return [
         *(EngineRoute("POST", f"/backups/{kind}", partial(run_job, kind)) for kind in _ASKED),
         EngineRoute("POST", "/backups/pause", pause),
         EngineRoute("POST", "/backups/alone", be_alone),
+        EngineRoute("POST", "/backups/kept", keep_volumes),
         answer("GET /backups/users", lambda call: pauses.list_users(call.texts("path"))),
         answer("GET /backups/pause/{name}", lambda call: pauses.explain_broken(call.subject)),
         answer("POST /backups/updated", lambda c: pauses.wait_for_update(c.text("container")), 204),

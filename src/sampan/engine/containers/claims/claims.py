@@ -13,7 +13,7 @@ successor's record: it lasts as long as the update. On the event loop.
 """
 
 import asyncio
-from collections.abc import AsyncIterator, Callable, Collection, Iterator, Sequence
+from collections.abc import AsyncIterator, Callable, Collection, Iterable, Iterator, Sequence
 from contextlib import asynccontextmanager, contextmanager, suppress
 from enum import Enum, auto
 from functools import partial
@@ -57,6 +57,7 @@ class DataClaim(Struct, eq=False):
     containers: Collection[str] = ()  # the ids of those that it stops, whatever they mount
     by_readers: bool = False
     despite: Collection[str] = ()  # the ids of containers for whose update it doesn't wait
+    holder: object = field(default_factory=asyncio.current_task)
 
     def excludes(self, other: "DataClaim") -> bool:
         modes = {self.mode, other.mode}
@@ -80,6 +81,15 @@ class DataInUse(Conflict):
         )
 
 
+class DataHeldOpen(Conflict):
+    def __init__(self, place: DataPlace, holder: str) -> None:
+        super().__init__(f"{holder} writes to a file in {place.name}", hint="stop it first")
+
+
+class HoldOvertaken(Conflict):
+    """A container had to end while its data were copied."""
+
+
 def _title(place: DataPlace) -> str:
     return place.name if place.name.startswith("/") else f"volume {place.name}"
 
@@ -90,6 +100,7 @@ class DataClaims(Collaborator, kw_only=True):
     users: DataUsers
     freezes: Freezes
     _claims: list[DataClaim] = field(default_factory=list)
+    _waiting: list[object] = field(default_factory=list)  # holders that wait to hold writers still
     _stops: dict[asyncio.Future[Any], ContainerId] = field(default_factory=dict)
 
     # --- claims -----------------------------------------------------------------------------------
@@ -124,7 +135,12 @@ class DataClaims(Collaborator, kw_only=True):
         own containers. Raises Conflict if that takes longer than `patience_s`, and Unsupported.
         """
         claim = DataClaim(ClaimMode.STILL, "copied", places, containers, despite=despite)
-        await self._await_turn(claim, patience_s)
+        self._waiting.append(claim.holder)
+        self.starts.wake_waiters()
+        try:
+            await self._await_turn(claim, patience_s)
+        finally:
+            self._waiting.remove(claim.holder)
         with self._granted(claim):
             async with self.freezes.hold(partial(self._is_covered, claim)) as hold:
                 await pass_point(StoppingPoint.HELD_STILL)
@@ -138,7 +154,7 @@ class DataClaims(Collaborator, kw_only=True):
         async with self.hold_still(places, despite=despite) as hold:
             yield
         if hold.broken:
-            raise Conflict(hold.broken)
+            raise (HoldOvertaken if hold.is_overtaken else Conflict)(hold.broken)
 
     @asynccontextmanager
     async def be_alone(
@@ -170,6 +186,12 @@ class DataClaims(Collaborator, kw_only=True):
             if users := await self.users.list_users([place], by_readers=swaps, but=own):
                 raise DataInUse(place, users)
 
+    async def check_closed(self, places: Iterable[DataPlace]) -> None:
+        """Raise DataHeldOpen if a program of the host would go on writing to a replaced file."""
+        for place in places:
+            if holder := await self.users.find_host_writer(place):
+                raise DataHeldOpen(place, holder)
+
     async def _await_turn(self, claim: DataClaim, patience_s: float) -> None:
         """Wait until a claim can be granted; no other task runs between that and the return."""
         deadline = asyncio.get_running_loop().time() + patience_s
@@ -185,6 +207,11 @@ class DataClaims(Collaborator, kw_only=True):
 
     def _find_obstacle(self, claim: DataClaim) -> Conflict | None:
         for other in filter(claim.excludes, self._claims):
+            # A copy that waits for an update's end must not keep that update from setting back.
+            # It looks at all files once more, so to it that is a write like any other.
+            is_in_place = claim.mode is ClaimMode.ALONE and not claim.by_readers
+            if is_in_place and other.holder in self._waiting:
+                continue
             common = (place for place in claim.places if any(map(place.overlaps, other.places)))
             return DataClaimed(next(common), other.purpose)
         if claim.mode is ClaimMode.STILL:

@@ -31,6 +31,7 @@ class Hold(Struct, eq=False):
     select: Callable[[Container], bool]
     pids: dict[ContainerId, int] = field(default_factory=dict)
     broken: str = ""
+    is_overtaken: bool = False  # broken by a stop
 
 
 class Freezes:
@@ -68,6 +69,7 @@ class Freezes:
             for hold in self._holds:
                 if container.id in hold.pids:
                     hold.broken = f"{container.name} was stopped during the pause"
+                    hold.is_overtaken = True
             await self._thaw(container.id)
 
     async def _freeze(self, hold: Hold) -> None:

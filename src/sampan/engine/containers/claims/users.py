@@ -8,6 +8,7 @@ hidden halves of updates. On the event loop.
 
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from contextlib import contextmanager
+from functools import partial
 from pathlib import Path
 
 from msgspec import Struct, field
@@ -18,6 +19,7 @@ from sampan.engine.containers.run.starts import Starts
 from sampan.lib.concurrency.workers import Workers
 from sampan.lib.ids import ContainerId
 from sampan.lib.structs import Collaborator
+from sampan.volumes.place_snapshots import PlaceSnapshots
 from sampan.volumes.places import DataPlace, find_place
 from sampan.volumes.store import VolumeStore
 
@@ -138,6 +140,16 @@ class DataUsers(Collaborator, kw_only=True):
             for container in self.registry.list_all()
             if is_touched(places, await self.list_uses(container))
         ]
+
+    async def find_host_writer(self, place: DataPlace) -> str:
+        """Return a process that has a file of the place open for writing, or "".
+
+        Ask when its containers are stopped. A file server's other clients can't be seen.
+        """
+        if place.is_remote or not place.has_files:
+            return ""
+        find = PlaceSnapshots(self.store, place).find_holder
+        return await self.workers.run(partial(find, writers_only=True))
 
     async def catch_up(self) -> None:
         """Look up the active containers that aren't known yet. None is left when this returns."""
