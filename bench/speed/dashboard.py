@@ -12,8 +12,8 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from bench.reliability.recorder import fill
 from bench.speed.dashboard_night import open_harbour
+from faults.recorder import fill
 from integration.dashboard.served import Served
 from integration.harness import BUSYBOX, eventually, running_engine
 from integration.hub.browser import Browser

@@ -14,9 +14,9 @@ from integration.clocks.stepped import SteppedClock
 from integration.harness import eventually
 from integration.internet.servers import Server
 from integration.updates.test_automatic import Releasing
-from programs import write_script
 from sampan.linux import namespaces
 from sampan.recorder.store import STEPS_S, RecorderStore
+from support.programs import write_script
 
 DAY_S = 86400
 SERVE = """trap exit TERM; mkdir /tmp/www; echo ok >/tmp/www/index.html; httpd -h /tmp/www

@@ -26,13 +26,13 @@ from contextlib import ExitStack, closing, suppress
 from functools import partial
 from pathlib import Path
 
-from bench.reliability.outcome import Outcome, eventually, run_clients
 from bench.speed import microblog
 from bench.speed.engines import dockerd, own_place, sampan
 from bench.speed.turns import order, ratio, seconds
+from faults.outcome import Outcome, eventually, run_clients
 from integration.harness import ROOT, SAMPAN, docker_cli
 from integration.hub.sshd import Sshd
-from programs import CONDA, program
+from support.programs import CONDA, program
 
 SERVER, LAPTOP = "198.18.61.1", "198.18.61.2"
 DELAY_S = 0.025  # in each direction

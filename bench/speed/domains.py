@@ -17,7 +17,7 @@ from pathlib import Path
 from integration.harness import BUSYBOX, eventually
 from integration.internet.authority import WebServer
 from integration.internet.counted import HOST_MOUNTS
-from programs import program
+from support.programs import program
 
 TURNS = 7
 GOAL_SHARE = 0.9

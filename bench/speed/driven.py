@@ -12,8 +12,8 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from bench.speed import accounts
 from integration.harness import BUSYBOX, docker_cli
+from support import accounts
 
 _CREDENTIALS = struct.Struct("3i")  # pid, uid, gid of a socket's other end
 

@@ -11,8 +11,8 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from integration.harness import SAMPAN, Engine, docker_cli
-from programs import TOOLS
 from sampan.linux import libc
+from support.programs import TOOLS
 
 PEERS = TOOLS / "peers"  # of `scripts/setup --benches`
 DOCKERD = Path(os.environ.get("DOCKERD_ROOT", PEERS / "dockerd"))

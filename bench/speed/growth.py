@@ -23,8 +23,8 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from bench.speed.engines import own_place, sampan
-from bench.speed.filling import Load, fill
 from integration.harness import BUSYBOX, Engine
+from support.filling import Load, fill
 
 VERB_RATIO = 1.2
 ROW_RATIO = 1.2

@@ -28,7 +28,7 @@ from integration.hub.crowd import Crowd, most_memory
 from integration.hub.hubs import Hub
 from integration.hub.layouts import make_layout, skopeo
 from integration.registry.registry_parts import Server
-from tarballs import make_tar
+from support.tarballs import make_tar
 
 LAYERS = 5
 PULLS = 3

@@ -15,13 +15,14 @@ from contextlib import ExitStack
 from multiprocessing import get_context
 from pathlib import Path
 
-from bench.reliability.power_cut import reboot
-from bench.speed import accounts, engines
+from bench.speed import engines
 from bench.speed.driven import Driven, Figure, Power
 from bench.speed.turns import order
 from bench.speed.workloads import WORKLOADS, Workload
+from faults.power_cut import reboot
 from integration.harness import BUSYBOX, SAMPAN, busybox_rootfs
-from programs import TOOLS
+from support import accounts
+from support.programs import TOOLS
 
 PEERS = ("dockerd", "containerd store", "podman")
 SLOWER = 1.05  # the goal beside another version of Sampan

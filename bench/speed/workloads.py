@@ -22,7 +22,7 @@ from bench.speed.driven import Driven, Figure
 from bench.speed.engines import PEERS
 from bench.speed.large_image import push_large_image
 from integration.harness import BUSYBOX, read_page
-from programs import program
+from support.programs import program
 
 sys.path.insert(0, str(Path(__file__).parents[2] / "tests/integration/registry"))
 from registry_parts import Server

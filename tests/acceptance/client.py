@@ -17,7 +17,7 @@ from pathlib import Path
 
 from integration.compose.terminals import Terminal
 from integration.harness import SAMPAN, docker_cli
-from programs import program
+from support.programs import program
 
 LIMIT_S = 600
 _PUBLISHED = re.compile(r"(?<=-p )(\d+)(?=:\d+)")

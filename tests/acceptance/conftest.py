@@ -16,7 +16,7 @@ from acceptance.public import Public
 from acceptance.summary import Summary
 from acceptance.table import CLIENTS
 from integration.harness import Engine
-from turns import IS_FULL_RUN, has_turn
+from support.turns import IS_FULL_RUN, has_turn
 
 HERE = Path(__file__).parent
 MEMORY = Path("/dev/shm")

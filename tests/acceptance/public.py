@@ -22,7 +22,7 @@ import pytest
 
 from integration.harness import ROOT, SAMPAN, Engine, running_engine
 from integration.hub.hubs import Hub, running_hub
-from programs import CONDA
+from support.programs import CONDA
 
 CACHE = ROOT / ".cache" / "offline"
 OFFLINE_IMAGES = ROOT / "scripts" / "offline-images"

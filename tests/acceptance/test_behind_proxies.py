@@ -15,8 +15,8 @@ from acceptance.client import Client, find_free_port
 from acceptance.public import copy_root
 from integration.harness import ROOT, Engine
 from integration.hub.hubs import Hub
+from support.web_servers import COMPRESS_ALL, Nginx, Squid, proxy_to
 from unit.hub.running import PASSWORD
-from web_servers import COMPRESS_ALL, Nginx, Squid, proxy_to
 
 NOTICE = b"This site is for trying things out.\n" * 100
 # The example's own services would make the test twice as long: the site also runs on SQLite.

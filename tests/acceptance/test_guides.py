@@ -11,7 +11,7 @@ import pytest
 from acceptance.manual.machines import open_world
 from acceptance.manual.transcripts import Step, matches, read_steps
 from integration.harness import ROOT
-from turns import choose_by_turn
+from support.turns import choose_by_turn
 
 GUIDES = [
     str(path.relative_to(ROOT))

@@ -51,7 +51,7 @@ def test_links_lead_somewhere(path):
         ("docs/index.md", "docs"),
         ("docs/index.md", "docs/guides"),
         ("docs/index.md", "docs/reference"),
-        ("docs/internals/architecture.md", "docs/internals"),
+        ("docs/internals/index.md", "docs/internals"),
     ],
 )
 def test_every_page_is_in_an_index(index, folder):

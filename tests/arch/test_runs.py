@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from changed import find_tests
-from common_run import take_files
-from reports import summarise
+from runner.changed import find_tests
+from runner.common_run import take_files
+from runner.reports import summarise
 
 
 def test_processes_take_every_test_once_and_leave_together_what_shares_a_lab(tmp_path):
@@ -41,7 +41,7 @@ def test_processes_take_every_test_once_and_leave_together_what_shares_a_lab(tmp
 def test_a_process_fails_with_a_file_that_it_takes(tmp_path, text, status):
     (tmp_path / "test_it.py").write_text(text)
     (tmp_path / "taken").mkdir()
-    words = [sys.executable, "-m", "pytest", "-p", "common_run", "--taken", "taken"]
+    words = [sys.executable, "-m", "pytest", "-p", "runner.common_run", "--taken", "taken"]
     plain = {"PYTHONPATH": str(Path(__file__).parents[1]), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
     done = subprocess.run(words, cwd=tmp_path, env=plain, capture_output=True, check=False)
     assert done.returncode == status, done.stdout
@@ -100,7 +100,7 @@ def test_tests_are_counted_over_all_reports_and_second_tries(tmp_path):
     assert "unit.1::shaky" in lines
     assert "unit.1::broken" not in lines
 
-    command = [sys.executable, Path(__file__).parents[1] / "reports.py", "7", tmp_path]
+    command = [sys.executable, Path(__file__).parents[1] / "runner/reports.py", "7", tmp_path]
     for names, status in (("ab", 0), ("abc", 1)):
         write("3.first", **dict.fromkeys(names, "<failure/>"))
         assert subprocess.run(command, capture_output=True, check=False).returncode == status

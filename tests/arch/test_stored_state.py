@@ -6,7 +6,7 @@ import re
 
 from arch.sources import ROOT, SOURCES
 from sampan.engine.definitions.model import EngineDefinitions
-from stored_state import DEFINED, NOT_SAVED, SAVED
+from support.stored_state import DEFINED, NOT_SAVED, SAVED
 
 _ROOT = re.compile(r"data_root\)?$")
 
@@ -66,6 +66,6 @@ def test_all_stored_state_is_in_backups_or_has_a_reason():
         "document (kind)",
         "file (Path(source).relative_to(DOCKER_DATA))",
     }
-    assert found - computed - SAVED - NOT_SAVED.keys() == set(), "see tests/stored_state.py"
+    assert found - computed - SAVED - NOT_SAVED.keys() == set(), "see tests/support/stored_state.py"
     assert SAVED & NOT_SAVED.keys() == set()
     assert set(DEFINED.values()) <= set(EngineDefinitions.__struct_fields__)

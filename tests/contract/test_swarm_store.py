@@ -7,7 +7,6 @@ from functools import partial
 import pytest
 from msgspec.structs import replace
 
-from programs import program
 from sampan.lib.concurrency.clock import SystemClock
 from sampan.lib.concurrency.tasks import tasks_beside
 from sampan.swarm import model
@@ -28,6 +27,7 @@ from sampan.swarm.store.interface import (
 from sampan.wire.services import ReplicatedJobMode, ServiceMode, ServiceSpec, TaskSpec
 from sampan.wire.swarm import ConfigSpec, SecretSpec
 from simulation.store import MemoryStore
+from support.programs import program
 
 
 @asynccontextmanager

@@ -27,8 +27,8 @@ from weakref import WeakSet
 
 from integration.forks import SAMPAN, Fork, launch
 from integration.leftovers import bridges_of, identify, remains, tag_of
-from programs import program
-from tarballs import bare, make_tar
+from support.programs import program
+from support.tarballs import bare, make_tar
 
 ROOT = Path(__file__).parents[2]
 BUSYBOX = "busybox:latest"

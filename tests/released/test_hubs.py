@@ -6,9 +6,9 @@ import subprocess
 import pytest
 
 from integration.hub import hubs
-from programs import program
 from released.versions import RELEASES, find_program
-from tarballs import make_tar
+from support.programs import program
+from support.tarballs import make_tar
 
 
 def copy(source, target, *flags):

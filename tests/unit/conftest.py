@@ -4,7 +4,7 @@ import os
 
 import pytest
 
-from coroutines import pytest_pyfunc_call  # noqa: F401 - a hook
+from support.coroutines import pytest_pyfunc_call  # noqa: F401 - a hook
 
 
 @pytest.fixture(autouse=True)

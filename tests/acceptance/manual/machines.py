@@ -17,7 +17,7 @@ import trustme
 
 from integration.harness import PATIENCE, ROOT, SAMPAN, busybox_rootfs
 from integration.leftovers import remains, tag_of
-from programs import TOOLS, program, write_script
+from support.programs import TOOLS, program, write_script
 
 SERVICES = {  # a page that has the text gets the service
     "org.sampan.domain:": "authority",

@@ -8,7 +8,7 @@ from functools import cache
 from pathlib import Path
 
 from integration.harness import busybox_rootfs
-from programs import program
+from support.programs import program
 
 OF_POSTGRES = ("postgres", "initdb", "psql", "pg_dump", "pg_dumpall")
 OF_MARIADB = ("mariadbd", "mariadb", "mariadb-dump", "mariadb-install-db", "my_print_defaults")

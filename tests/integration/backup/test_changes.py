@@ -11,7 +11,6 @@ import pytest
 
 from acceptance.public import needs_conda
 from integration.backup.scenes import KEY, describe_files, make_repository, write_files
-from programs import CONDA
 from sampan.backup.layers import list_files
 from sampan.backup.model import SavedGroup, SavedTree
 from sampan.backup.output import StepCounter
@@ -23,6 +22,7 @@ from sampan.backup.scanning import rescan, scan_tree
 from sampan.backup.session import BackupSession
 from sampan.backup.staging import fetch_trees
 from sampan.engine.backups.model import BackupSettings
+from support.programs import CONDA
 
 pytestmark = pytest.mark.timeout(300)
 

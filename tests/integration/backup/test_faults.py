@@ -30,8 +30,8 @@ from integration.engine.scenes import (
 )
 from integration.harness import BUSYBOX, eventually
 from integration.small_disk import engine_on_small_disk
-from programs import write_script
 from sampan.store.removal import remove_tree
+from support.programs import write_script
 
 pytestmark = pytest.mark.timeout(600)
 

@@ -21,7 +21,7 @@ from integration.backup.scenes import (
 from integration.engine.scenes import SERVE, refuse, start_page, write_project
 from integration.harness import BUSYBOX, read_page, running_engine
 from integration.small_disk import MIB, SmallDisk, engine_on_small_disk
-from programs import write_script
+from support.programs import write_script
 
 pytestmark = pytest.mark.timeout(600)
 

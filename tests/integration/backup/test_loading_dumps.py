@@ -10,7 +10,7 @@ import pytest
 from acceptance.public import make_images, needs_conda
 from integration.backup.databases import MARIADB, POSTGRES, import_databases
 from integration.harness import ROOT, SAMPAN, eventually
-from turns import choose_by_turn
+from support.turns import choose_by_turn
 
 pytestmark = pytest.mark.timeout(1200)
 

@@ -14,8 +14,8 @@ from integration.backup.databases import MARIADB, POSTGRES, import_databases
 from integration.backup.scenes import describe_files, make_repository, mounted_disk, write_files
 from integration.harness import BUSYBOX, busybox_rootfs, eventually, running_engine
 from integration.scripted_registry import CONFIG, ScriptedRegistry
-from programs import CONDA
-from turns import choose_by_turn
+from support.programs import CONDA
+from support.turns import choose_by_turn
 
 pytestmark = pytest.mark.timeout(600)
 

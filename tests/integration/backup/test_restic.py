@@ -11,10 +11,10 @@ import pytest
 
 from acceptance.public import needs_conda
 from integration.backup.scenes import KEY, make_repository
-from programs import CONDA, write_script
 from sampan.backup import restic
 from sampan.engine.backups.model import BackupSettings
 from sampan.errors import Unavailable
+from support.programs import CONDA, write_script
 
 
 @pytest.fixture(params=["/usr/bin", pytest.param(CONDA, marks=needs_conda, id="conda")])

@@ -6,7 +6,7 @@ from integration.backup.scenes import make_repository, write_files
 from integration.engine.scenes import list_states, refuse
 from integration.harness import eventually
 from integration.internet.servers import Server
-from turns import has_turn
+from support.turns import has_turn
 
 pytestmark = pytest.mark.timeout(600)
 

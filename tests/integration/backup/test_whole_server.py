@@ -18,7 +18,7 @@ from integration.backup.scenes import make_repository, write_files
 from integration.engine.scenes import list_states, refuse
 from integration.harness import BUSYBOX, eventually
 from integration.internet.authority import PEBBLE, WebServer
-from turns import choose_by_turn
+from support.turns import choose_by_turn
 
 pytestmark = pytest.mark.timeout(1200)
 

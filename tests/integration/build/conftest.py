@@ -5,11 +5,11 @@ from contextlib import closing
 
 import pytest
 
-from coroutines import pytest_pyfunc_call  # noqa: F401 - a hook
 from integration.build.repositories import make_repositories, serving
 from integration.harness import docker_cli, running_engine
 from integration.registry.registry_parts import Server
-from programs import program
+from support.coroutines import pytest_pyfunc_call  # noqa: F401 - a hook
+from support.programs import program
 
 
 @pytest.fixture

@@ -7,7 +7,7 @@ from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
 
-from programs import program
+from support.programs import program
 
 IDENTITY = {
     f"GIT_{who}_{what}": "t@localhost"

@@ -3,7 +3,7 @@
 import pytest
 
 from integration.build.remains import left
-from tarballs import member, packed
+from support.tarballs import member, packed
 
 
 def test_steps_cache_and_tags(built, engine):

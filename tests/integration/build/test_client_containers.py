@@ -12,13 +12,13 @@ import pytest
 
 from integration.build.driver import ALL, IMAGE, driving, shell
 from integration.build.remains import check_gone, processes, wait_for_processes
-from programs import program
 from sampan.errors import SampanError
 from sampan.rpc.calls import CallFailed
 from sampan.wire.buildkit import gateway
 from sampan.wire.buildkit import processes as wire
 from sampan.wire.buildkit.llb import ExecMeta, ExecMount
 from sampan.wire.buildkit.protobuf import decode
+from support.programs import program
 
 SLEEP = "sleep 98765"
 

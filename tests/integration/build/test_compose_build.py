@@ -10,7 +10,7 @@ import pytest
 
 from integration.build.remains import check_gone, left
 from integration.harness import ROOT
-from programs import program
+from support.programs import program
 
 COMPOSE = ROOT / ".cache/tools/docker-compose"
 PLAIN = "app: {build: .}"

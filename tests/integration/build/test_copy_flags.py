@@ -2,7 +2,7 @@
 
 import pytest
 
-from tarballs import make_tar, member, packed
+from support.tarballs import make_tar, member, packed
 
 COPIES = [
     ("COPY --parents a/b/x.txt a/y.md /o/", ". ./a ./a/b ./a/b/x.txt ./a/y.md"),

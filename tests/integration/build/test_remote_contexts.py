@@ -10,7 +10,7 @@ from urllib.request import urlopen
 import pytest
 
 from integration.harness import SAMPAN
-from tarballs import make_tar
+from support.tarballs import make_tar
 
 ARCHIVE = make_tar({"Dockerfile": b"FROM busybox\nCOPY f /f\n", "f": b"posted\n"})
 

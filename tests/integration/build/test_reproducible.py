@@ -2,7 +2,7 @@
 
 import os
 
-from tarballs import make_tar
+from support.tarballs import make_tar
 
 DOCKERFILE = """\
 FROM busybox AS made

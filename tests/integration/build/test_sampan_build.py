@@ -16,7 +16,7 @@ import pytest
 
 from integration.harness import SAMPAN
 from integration.registry.registry_parts import Server
-from tarballs import make_tar
+from support.tarballs import make_tar
 
 DOCKER_MANIFEST = "application/vnd.docker.distribution.manifest.v2+json"
 TWO_FILES = "FROM scratch\nCOPY a /a\nCOPY sub /sub\n"

@@ -9,7 +9,7 @@ import docker
 import pytest
 
 from integration.build.remains import check_gone
-from tarballs import make_tar
+from support.tarballs import make_tar
 
 MEET = (
     "RUN --mount=type=cache,id=meeting,target=/m "

@@ -14,7 +14,7 @@ import time
 from pathlib import Path
 
 from integration.forks import SAMPAN
-from programs import write_script
+from support.programs import write_script
 
 
 class SteppedClock:

@@ -7,7 +7,7 @@ from contextlib import contextmanager
 
 from integration.harness import SAMPAN
 from integration.hub.sshd import Sshd
-from programs import program
+from support.programs import program
 
 
 class Laptop:

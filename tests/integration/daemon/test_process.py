@@ -12,9 +12,9 @@ import time
 import pytest
 
 from integration.harness import PATIENCE, SAMPAN, eventually
-from programs import program
 from sampan.daemon.background import LOG_SIZE
 from sampan.linux import libc
+from support.programs import program
 
 DAEMON = (sys.executable, "-m", "sampan.daemon")
 

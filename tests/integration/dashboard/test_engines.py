@@ -12,8 +12,8 @@ from integration.engine.test_other_systems import AS_ON_MACOS
 from integration.harness import BUSYBOX, SAMPAN, Engine, eventually
 from integration.hub.sshd import Sshd
 from integration.updates.test_automatic import Releasing
-from programs import program, write_script
 from released.versions import RELEASES, find_program
+from support.programs import program, write_script
 
 
 def test_a_laptop_sees_an_engine_through_ssh_with_few_logins(file_engine, tmp_path):

@@ -14,7 +14,7 @@ from integration.dashboard.served import Served
 from integration.harness import BUSYBOX, SAMPAN, eventually, running_engine
 from integration.hub.browser import Browser
 from integration.updates.test_automatic import Releasing
-from programs import program
+from support.programs import program
 
 pytestmark = pytest.mark.timeout(300)
 

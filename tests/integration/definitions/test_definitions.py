@@ -9,7 +9,7 @@ import pytest
 
 from integration.engine.scenes import start_script, write_project
 from integration.harness import BUSYBOX, eventually, running_engine
-from programs import program
+from support.programs import program
 
 IMAGE = f"""FROM {BUSYBOX}
 ENV VERSION=1 ZONE=utc

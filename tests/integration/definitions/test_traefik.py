@@ -7,7 +7,7 @@ import pytest
 
 from integration.engine.scenes import SERVE, start_script
 from integration.harness import BUSYBOX, eventually
-from programs import CONDA
+from support.programs import CONDA
 
 
 @pytest.mark.skipif(not (CONDA / "traefik").exists(), reason="only conda-forge has Traefik")

@@ -12,7 +12,7 @@ from integration.engine.scenes import refuse
 from integration.harness import busybox_rootfs
 from integration.scripted_registry import ScriptedRegistry, digest_of, layer_tar
 from integration.wholeness import flaws
-from tarballs import make_tar, member, packed, symlink
+from support.tarballs import make_tar, member, packed, symlink
 
 SECRET = b"not for containers"
 UNVERIFIED = "filesystem layer verification failed for digest sha256:"

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from integration.harness import BUSYBOX
-from tarballs import make_tar
+from support.tarballs import make_tar
 
 
 @pytest.fixture

@@ -6,7 +6,6 @@ import time
 
 import pytest
 
-from bench.speed.filling import archive_images
 from integration.engine.scenes import (
     SLEEPER,
     list_states,
@@ -19,6 +18,7 @@ from integration.harness import BUSYBOX, busybox_rootfs
 from integration.killing import check_whole, wait_until
 from integration.scripted_registry import ScriptedRegistry, layer_tar
 from integration.small_disk import FULL, MIB, SmallDisk, engine_on_small_disk
+from support.filling import archive_images
 
 
 @pytest.fixture(scope="module")

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from bench.reliability.outcome import count_descriptors
+from faults.outcome import count_descriptors
 from integration.engine.scenes import start_script
 
 pytestmark = pytest.mark.usefixtures("cleaned")

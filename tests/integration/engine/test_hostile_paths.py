@@ -10,7 +10,7 @@ import pytest
 
 from integration.engine.scenes import start_script
 from integration.scripted_registry import layer_tar
-from tarballs import bare, make_tar, symlink
+from support.tarballs import bare, make_tar, symlink
 
 pytestmark = pytest.mark.usefixtures("cleaned")
 

@@ -8,7 +8,7 @@ import pytest
 from integration.engine.scenes import refuse, tidy
 from integration.harness import busybox_rootfs
 from integration.scripted_registry import digest_of, layer_tar
-from tarballs import packed, symlink
+from support.tarballs import packed, symlink
 
 
 def archive(config, links):

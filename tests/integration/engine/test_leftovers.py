@@ -5,7 +5,7 @@ import subprocess
 
 import pytest
 
-from bench.reliability.power_cut import IS_POSSIBLE
+from faults.power_cut import IS_POSSIBLE
 from integration.engine.scenes import start_page
 from integration.harness import read_page
 

@@ -2,12 +2,12 @@
 
 import pytest
 
-from bench.reliability.full_disk import fills
-from bench.reliability.hub_load import hub_load
-from bench.reliability.kills import kills
-from bench.reliability.masses import masses
-from bench.reliability.power_cut import IS_POSSIBLE, cuts
-from bench.reliability.prunes import prune_on_small_disk
+from faults.full_disk import fills
+from faults.hub_load import hub_load
+from faults.kills import kills
+from faults.masses import masses
+from faults.power_cut import IS_POSSIBLE, cuts
+from faults.prunes import prune_on_small_disk
 
 pytestmark = pytest.mark.timeout(180)
 

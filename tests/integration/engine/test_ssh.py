@@ -7,7 +7,7 @@ import pytest
 
 from integration.harness import SAMPAN, docker_cli
 from integration.hub.sshd import Sshd
-from programs import program
+from support.programs import program
 
 
 @pytest.fixture

@@ -2,8 +2,8 @@
 
 import pytest
 
-from bench.reliability.stalled_engine import stall_engine
-from bench.reliability.stalled_hub import stall_hub
+from faults.stalled_engine import stall_engine
+from faults.stalled_hub import stall_hub
 from sampan.lib.concurrency.workers import WORKERS
 
 pytestmark = pytest.mark.timeout(300)

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from bench.reliability.outcome import find_monitor
+from faults.outcome import find_monitor
 from integration.harness import BUSYBOX, PATIENCE, eventually, running_engine
 from integration.killing import Progress, check_whole, held_commits, kill, wait_until
 from integration.small_disk import FULL, MIB, SmallDisk, engine_on_small_disk

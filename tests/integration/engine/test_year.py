@@ -6,7 +6,7 @@ import sys
 
 import pytest
 
-from bench.reliability.year.machine import live_years, replay
+from faults.year.machine import live_years, replay
 from integration.harness import ROOT
 
 pytestmark = pytest.mark.timeout(1200)

@@ -14,7 +14,7 @@ from pathlib import Path
 
 import aiohttp
 
-from programs import program
+from support.programs import program
 from unit.hub.servers import Program
 
 FLAGS = (

@@ -4,7 +4,7 @@ import json
 import subprocess
 from pathlib import Path
 
-from programs import program
+from support.programs import program
 from unit.hub.running import CONFIG, LAYER, MANIFEST, descriptor, digest_of
 
 

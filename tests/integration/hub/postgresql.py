@@ -6,7 +6,7 @@ import signal
 import subprocess
 from pathlib import Path
 
-from programs import program
+from support.programs import program
 from unit.hub.servers import Program
 
 

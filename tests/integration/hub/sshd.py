@@ -12,7 +12,7 @@ import socket
 import subprocess
 from contextlib import suppress
 
-from programs import program
+from support.programs import program
 from unit.hub.servers import Program, find_free_port
 
 

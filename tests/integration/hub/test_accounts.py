@@ -8,7 +8,7 @@ import pytest
 from integration.harness import BUSYBOX
 from integration.hub.browser import Browser
 from integration.hub.layouts import make_layout, skopeo
-from tarballs import make_tar
+from support.tarballs import make_tar
 from unit.hub.running import PASSWORD
 from unit.hub.whole import Tool, WholeHub
 

@@ -3,7 +3,7 @@
 import json
 
 from integration.hub.layouts import make_layout, skopeo
-from tarballs import make_tar
+from support.tarballs import make_tar
 from unit.hub.running import RunningRegistry, digest_of
 from unit.hub.whole import WholeHub
 

@@ -8,7 +8,7 @@ import pytest
 
 from integration.hub.layouts import skopeo
 from sampan.cli.main import main
-from tarballs import make_tar
+from support.tarballs import make_tar
 from unit.hub.running import RunningRegistry
 
 VERBS = """

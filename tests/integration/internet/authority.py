@@ -15,8 +15,8 @@ import trustme
 
 from integration.harness import PATIENCE, eventually
 from integration.internet.servers import Server
-from programs import program
 from sampan.engine.domains.caddy import Caddy
+from support.programs import program
 
 PEBBLE = "198.18.77.2"  # the visitor
 _QUICK = {"PEBBLE_VA_NOSLEEP": "1", "PEBBLE_WFE_NONCEREJECT": "0"}

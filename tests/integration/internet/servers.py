@@ -12,8 +12,8 @@ from pathlib import Path
 
 from integration.harness import PATIENCE, SAMPAN, Engine
 from integration.network.arena import Outside, Place, close_sockets
-from programs import TOOLS, write_script
 from sampan.linux import namespaces
+from support.programs import TOOLS, write_script
 
 FIREWALLS = TOOLS / "firewalls"
 PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"

@@ -8,7 +8,7 @@ import pytest
 
 from integration.harness import eventually
 from integration.internet.test_domains import machine, run_site, server  # noqa: F401
-from programs import CONDA
+from support.programs import CONDA
 
 # ruff: noqa: F811
 pytestmark = pytest.mark.timeout(240)

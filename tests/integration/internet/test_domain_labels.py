@@ -12,7 +12,7 @@ from integration.internet.authority import PEBBLE
 from integration.internet.counted import deploy, describe_service, write_project
 from integration.internet.test_domain_guards import either  # noqa: F401
 from integration.internet.test_domains import machine, run_site, server  # noqa: F401
-from programs import program
+from support.programs import program
 
 # ruff: noqa: F811
 pytestmark = pytest.mark.timeout(240)

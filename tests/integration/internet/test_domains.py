@@ -13,7 +13,7 @@ import trustme
 from integration.harness import BUSYBOX, eventually
 from integration.internet.authority import PEBBLE, WebServer
 from integration.internet.test_sockets import find_inside, read_level
-from programs import CONDA
+from support.programs import CONDA
 
 pytestmark = pytest.mark.timeout(240)
 

@@ -8,8 +8,8 @@ import pytest
 from integration.harness import BUSYBOX, eventually
 from integration.internet.servers import Server
 from integration.internet.test_sockets import MOUNT, PLACE, SECRET, ask, find_inside, read_level
-from programs import TOOLS
 from released.versions import find_program
+from support.programs import TOOLS
 
 pytestmark = pytest.mark.timeout(240)
 

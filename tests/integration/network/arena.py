@@ -11,7 +11,6 @@ from ipaddress import ip_address, ip_interface
 from msgspec.structs import replace
 
 from integration.harness import PATIENCE
-from programs import program
 from sampan.linux import libc, namespaces
 from sampan.linux.net import rtmessages, rtroutes
 from sampan.linux.net.netlink import Netlink
@@ -22,6 +21,7 @@ from sampan.network.bridge import sandbox
 from sampan.network.model import EndpointRequest, NetworkSettings, NetworkSpec, Pool, PortRequest
 from sampan.network.names import dns
 from sampan.network.service import NodeNetworking
+from support.programs import program
 
 TAG = f"st{os.getpid() % 100000}"
 TIMEOUT_S = 3.0 * PATIENCE

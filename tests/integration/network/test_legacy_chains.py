@@ -5,8 +5,8 @@ from pathlib import Path
 
 import pytest
 
-from programs import program
 from sampan.network.ports.legacy_chains import LegacyChains
+from support.programs import program
 
 
 def tool(*words, name="iptables-legacy"):

@@ -18,8 +18,8 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from integration.forks import SAMPAN
-from programs import write_script
 from sampan.lib.concurrency.points import StoppingPoint
+from support.programs import write_script
 
 
 class Hold:

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 import pytest
 
 from acceptance.public import make_images, needs_conda
-from turns import choose_by_turn
+from support.turns import choose_by_turn
 
 pytestmark = pytest.mark.timeout(900)
 

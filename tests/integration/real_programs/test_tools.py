@@ -13,7 +13,7 @@ from integration.harness import BUSYBOX, busybox_rootfs
 from integration.hub.hubs import running_hub
 from integration.swarm.faults import until
 from integration.swarm.lab import Lab
-from programs import CONDA
+from support.programs import CONDA
 
 pytestmark = needs_conda
 

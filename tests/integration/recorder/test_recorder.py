@@ -8,13 +8,13 @@ import time
 
 import pytest
 
-from bench.reliability import nights, power_cut
+from faults import nights, power_cut
 from integration.harness import BUSYBOX, eventually
 from integration.killing import Progress, kill, wait_until
 from integration.recorder.inbox import Inbox
 from integration.small_disk import SmallDisk
-from programs import program
 from sampan.linux import libc
+from support.programs import program
 
 pytestmark = pytest.mark.timeout(300)
 

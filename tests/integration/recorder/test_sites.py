@@ -6,7 +6,7 @@ import signal
 
 import pytest
 
-from bench.reliability import nights, site_nights
+from faults import nights, site_nights
 from integration.harness import BUSYBOX, eventually
 from integration.internet.counted import HOST_MOUNTS
 

@@ -3,7 +3,7 @@ from contextlib import closing
 import pytest
 
 from integration.registry.registry_parts import Server
-from stores import ImageEngine
+from support.stores import ImageEngine
 
 
 @pytest.fixture

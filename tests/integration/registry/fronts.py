@@ -14,8 +14,8 @@ from dataclasses import dataclass
 
 import trustme
 
+from support.web_servers import COMPRESS_ALL, Caddy, Nginx, Squid, proxy_to
 from unit.hub.running import basic
-from web_servers import COMPRESS_ALL, Caddy, Nginx, Squid, proxy_to
 
 AUTHORITY = trustme.CA()
 KINDS = ("gitlab", "quay", "cloudflare", "company")

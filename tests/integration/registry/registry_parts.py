@@ -2,8 +2,8 @@
 
 import os
 
-from programs import program
 from sampan.registry.keychain import ANONYMOUS
+from support.programs import program
 from unit.hub.servers import Program, find_free_port
 
 HTPASSWD = "me:$2b$05$Fkiw2K./OFDYZLrC3vTFeOnD5kwn3KFzmobphVCwLVuRsQ5lPeKvO\n"  # "secret"

@@ -9,7 +9,7 @@ from integration.registry.registry_parts import pulled, pushed, random_bytes, re
 from sampan.errors import Denied, InvalidArgument, NotFound, SampanError
 from sampan.registry.keychain import ANONYMOUS, Credentials
 from sampan.registry.login import LoginRefused, RegistryLogins
-from tarballs import make_tar, once
+from support.tarballs import make_tar, once
 
 pytestmark = pytest.mark.anyio
 

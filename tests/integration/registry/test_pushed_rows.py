@@ -3,7 +3,7 @@
 import sqlite3
 from contextlib import closing
 
-from tarballs import make_tar
+from support.tarballs import make_tar
 
 
 def test_the_rows_of_pushed_layers_go_with_their_last_image(own_engine, registry):

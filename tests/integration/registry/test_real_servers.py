@@ -30,13 +30,13 @@ from sampan.registry.keychain import ANONYMOUS, Credentials
 from sampan.registry.login import RegistryLogins
 from sampan.registry.settings import RegistrySettings
 from sampan.swarm.membership.external_ca import ExternalSigner
-from tarballs import make_tar
+from support.tarballs import make_tar
+from support.web_servers import Nginx, Squid, proxy_to
 from unit.hub.copying.test_copies import copy, get_digest
 from unit.hub.running import PASSWORD, RunningRegistry, digest_of
 from unit.hub.servers import WebServer
 from unit.hub.whole import WholeHub
 from unit.logs.receivers import Pipeline
-from web_servers import Nginx, Squid, proxy_to
 
 pytestmark = pytest.mark.anyio
 

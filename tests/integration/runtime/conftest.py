@@ -12,7 +12,6 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from coroutines import pytest_pyfunc_call  # noqa: F401 - a hook
 from integration.harness import eventually
 from sampan.linux.cgroups import CgroupLayout, mount_missing
 from sampan.runtime.spec.facts import HostLimits
@@ -27,6 +26,7 @@ from sampan.runtime.task_spec import ContainerTaskSpec, ExecSpec, LogTarget
 from sampan.runtime.tasks import TaskService
 from sampan.wire.containers import HostSettings
 from sampan.wire.stdcopy import Demultiplexer, Stream
+from support.coroutines import pytest_pyfunc_call  # noqa: F401 - a hook
 
 BUSYBOX = next(path for path in map(Path, ("/bin/busybox", "/usr/bin/busybox")) if path.exists())
 

@@ -11,13 +11,13 @@ import pytest
 
 from integration.containers.waiting import eventually
 from integration.runtime.conftest import attach, children_of, converse, finish, kill, signal_monitor
-from programs import write_script
 from sampan.errors import Unavailable
 from sampan.runtime import monitor_control as control
 from sampan.runtime import task as task_module
 from sampan.runtime import tasks as tasks_module
 from sampan.runtime.monitor_client import connect
 from sampan.runtime.monitor_control import MonitorRefused
+from support.programs import write_script
 
 NAP = f"1000.{os.getpid()}"  # by which its sleepers are known
 

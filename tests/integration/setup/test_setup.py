@@ -8,7 +8,7 @@ import sys
 from pathlib import Path
 
 from integration.harness import SAMPAN
-from programs import write_script
+from support.programs import write_script
 
 TRACE = re.compile(r"trial[0-9]|sampan_trial|sampan-setup-")
 

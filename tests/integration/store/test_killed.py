@@ -14,8 +14,8 @@ import pytest
 from sampan.errors import Internal
 from sampan.oci.digest import chain_ids, sha256_of
 from sampan.store.layout.load import ImageLoader
-from stores import open_storage
-from tarballs import make_tar
+from support.stores import open_storage
+from support.tarballs import make_tar
 
 # loads one archive after the other until it is killed
 LOADER = """
@@ -23,7 +23,7 @@ import sys
 from pathlib import Path
 sys.path.insert(0, sys.argv[1])
 from sampan.store.layout.load import ImageLoader
-from stores import open_storage
+from support.stores import open_storage
 loader = ImageLoader(**open_storage(Path(sys.argv[2])).stores)
 print("ready", flush=True)
 for path in sorted(Path(sys.argv[3]).iterdir()):

@@ -14,7 +14,7 @@ from sampan.store.overlay_trial import UnfitFolder
 from sampan.store.snapshots import Snapshotter, StagedLayer
 from sampan.store.trees.apply import extract
 from sampan.store.trees.diff import list_changes, write_layer
-from tarballs import make_tar
+from support.tarballs import make_tar
 
 
 @pytest.fixture

@@ -5,7 +5,7 @@ import pytest
 from integration.swarm.members import cluster
 from integration.swarm.membership import lab
 from sampan.swarm.store.encryption import generate_data_key
-from simulation.coroutines import call_coroutine_test
+from support.coroutines import call_coroutine_test
 
 
 @pytest.hookimpl(tryfirst=True)

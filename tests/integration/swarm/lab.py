@@ -24,11 +24,11 @@ from ipaddress import IPv4Interface, ip_network
 from pathlib import Path
 from typing import Self, TypeVar
 
-from programs import program
 from sampan.linux import namespaces
 from sampan.linux.net import rtmessages, rtroutes
 from sampan.linux.net.netlink import Netlink
 from sampan.linux.sysctl import ensure_sysctl
+from support.programs import program
 
 SUBNET = "10.99.0.0/24"
 SAMPAN = Path(sys.executable).parent / "sampan"

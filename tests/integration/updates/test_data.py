@@ -6,8 +6,8 @@ from contextlib import contextmanager
 
 import pytest
 
-from bench.reliability import migrations
-from bench.reliability.updates import Site
+from faults import migrations
+from faults.updates import Site
 from integration.harness import BUSYBOX, eventually
 
 # Each version notes its start in the data, and is ready unless the file `wait-VERSION` is there.

@@ -9,10 +9,10 @@ from itertools import product
 
 import pytest
 
-from bench.reliability.outcome import Outcome, run_clients
-from bench.reliability.updates import connect, fetch
+from faults.outcome import Outcome, run_clients
+from faults.updates import connect, fetch
 from integration.harness import ROOT, SAMPAN, eventually, read_page
-from programs import CONDA
+from support.programs import CONDA
 from unit.hub.servers import find_free_port
 
 COMPOSE_2 = ROOT / ".cache/tools/docker-compose"

@@ -5,7 +5,7 @@ import subprocess
 
 import pytest
 
-from bench.reliability.updates import Site
+from faults.updates import Site
 from integration.harness import eventually, running_engine
 from integration.killing import held_commits
 from integration.small_disk import MIB, SmallDisk, engine_on_small_disk

@@ -9,7 +9,7 @@ from integration.engine.scenes import write_project
 from integration.harness import BUSYBOX, eventually, running_engine
 from integration.scripted_registry import digest_of
 from integration.updates.test_automatic import Releasing, list_updates, run
-from programs import program
+from support.programs import program
 
 # Each release notes who runs it, with the inline config. As a migration it ends with STATUS.
 MAIN = (

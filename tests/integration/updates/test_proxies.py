@@ -2,8 +2,8 @@
 
 import pytest
 
-from bench.reliability import proxies
-from programs import CONDA
+from faults import proxies
+from support.programs import CONDA
 
 HAS_TRAEFIK = (CONDA / "traefik").exists()
 

@@ -10,8 +10,8 @@ from threading import Event
 
 import pytest
 
-from bench.reliability.outcome import eventually
-from bench.reliability.updates import (
+from faults.outcome import eventually
+from faults.updates import (
     Site,
     connect,
     fetch,

@@ -4,8 +4,8 @@ import subprocess
 
 import pytest
 
-from programs import write_script
 from sampan.backup.dumps import render_command
+from support.programs import write_script
 
 SECRET = "s$e `c'r\"et\\"
 TOLD = 'echo "$*"; printf %s "$MYSQL_PWD$PGPASSWORD"; cat'

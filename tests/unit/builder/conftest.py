@@ -2,9 +2,9 @@
 
 import pytest
 
-from coroutines import pytest_pyfunc_call  # noqa: F401 - a hook
 from sampan.builder.cache.records import BuildCache
-from stores import open_storage
+from support.coroutines import pytest_pyfunc_call  # noqa: F401 - a hook
+from support.stores import open_storage
 
 
 @pytest.fixture

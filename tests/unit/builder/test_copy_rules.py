@@ -19,7 +19,7 @@ from sampan.builder.files.placement import CopyFailed, CopyRules, ManySources, l
 from sampan.builder.files.selection import SourceMissing, select, select_with_parents
 from sampan.builder.step_mounts import SourceNotThere, find_source
 from sampan.errors import InvalidArgument, SampanError
-from tarballs import bare, folder, member, packed, symlink
+from support.tarballs import bare, folder, member, packed, symlink
 
 
 @pytest.fixture

@@ -11,7 +11,7 @@ from sampan.compose.model.encode import to_json, to_yaml
 from sampan.compose.model.hashes import hash_service
 from sampan.compose.model.render import render_project
 from sampan.errors import SampanError
-from turns import count_examples
+from support.turns import count_examples
 
 BASE = {
     "name": "x",

@@ -1,7 +1,7 @@
 import pytest
 
-from programs import write_script
 from sampan.daemon.cgroup_driver import choose_driver
+from support.programs import write_script
 
 
 @pytest.mark.parametrize(

@@ -1,7 +1,7 @@
 """Process 1 is asked whether the machine goes down."""
 
-from programs import write_script
 from sampan.daemon import machine_end
+from support.programs import write_script
 
 
 def test_systemd_tells_the_end_of_the_machine_from_that_of_a_service(tmp_path, monkeypatch):

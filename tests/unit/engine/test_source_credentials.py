@@ -9,12 +9,12 @@ import threading
 
 import pytest
 
-from programs import program
 from sampan.builder.git_url import parse_git_url
 from sampan.builder.secrets import ClientSecrets
 from sampan.engine.builds.credentials import find_git_authorization, find_web_authorization
 from sampan.engine.builds.git import CloneFailed, GitClones, NoAgent
 from sampan.lib.concurrency.workers import Workers
+from support.programs import program
 
 
 class Secrets:

@@ -10,10 +10,10 @@ from pathlib import Path
 import pytest
 
 from integration.harness import eventually
-from programs import program
 from sampan.logs.journal import JournalFailed, JournalReader, NoJournal, parse_entry
 from sampan.logs.journald import JournaldDestination
 from sampan.logs.queue import QueuedLine
+from support.programs import program
 
 ID = "c" * 64
 

@@ -5,7 +5,7 @@ from hypothesis import strategies as st
 
 from sampan.errors import SampanError
 from sampan.oci.reference import parse_reference
-from turns import count_examples
+from support.turns import count_examples
 
 PIECES = st.sampled_from(
     [

@@ -9,12 +9,12 @@ from aiohttp import web
 from aiohttp.test_utils import TestServer
 
 from integration.recorder.inbox import Inbox
-from programs import program
 from sampan.errors import InvalidArgument
 from sampan.recorder import forms
 from sampan.recorder.delivery import AlertReceiver
 from sampan.recorder.messages import make_message
 from sampan.wire.recorder.records import RecordedFact
+from support.programs import program
 from unit.recorder.recorders import open_recorder
 from unit.recorder.test_alerts import alerts, until  # noqa: F401 - a fixture
 

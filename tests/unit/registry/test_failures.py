@@ -6,7 +6,7 @@ import pytest
 from multidict import CIMultiDict
 
 from sampan.registry.failures import read_error
-from tarballs import once
+from support.tarballs import once
 
 BODY = b'{"errors": [{"code": "UNAUTHORIZED", "message": "authentication required"}]}'
 

@@ -22,7 +22,7 @@ from sampan.registry.pusher import BlobPusher
 from sampan.registry.resolver import ManifestBlob, ManifestResolver, fetch_manifest
 from sampan.registry.settings import RegistrySettings
 from sampan.registry.transport import resolve_location
-from tarballs import once
+from support.tarballs import once
 from unit.registry.registry_double import always, ask_for_token, in_turn, refuse
 
 LAYER = gzip.compress(bytes(range(256)) * 1000, 0)

@@ -1,8 +1,8 @@
 import pytest
 
-from programs import write_script
 from sampan.errors import Unavailable
 from sampan.runtime.runtimes import OciRuntime, Runtimes, UnknownRuntime
+from support.programs import write_script
 
 RUNC_NAMES = ("runc", "io.containerd.runc.v2", "io.containerd.runtime.v1.linux")
 

@@ -3,8 +3,8 @@
 import subprocess
 import sys
 
-from programs import write_script
 from sampan.setup import account
+from support.programs import write_script
 
 
 def advise(monkeypatch, settings):

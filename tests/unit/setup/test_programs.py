@@ -1,10 +1,10 @@
 import pytest
 
-from programs import write_script
 from sampan.lib import needs
 from sampan.lib.needs import Need
 from sampan.setup import programs
 from sampan.setup.findings import FindingStatus
+from support.programs import write_script
 
 
 @pytest.fixture

@@ -1,9 +1,9 @@
 import pytest
 
-from programs import write_script
 from sampan.errors import Internal
 from sampan.setup import service
 from sampan.setup.service import OPENRC, SYSTEMD, NoInit
+from support.programs import write_script
 
 PROGRAM = "/opt/venv/bin/sampan"
 

@@ -1,6 +1,6 @@
 import pytest
 
-from stores import open_storage
+from support.stores import open_storage
 
 
 @pytest.fixture

@@ -19,8 +19,8 @@ from hypothesis import strategies as st
 
 from sampan.errors import SampanError
 from sampan.store.trees.apply import extract, plain_extract
-from tarballs import member, packed
-from turns import count_examples
+from support.tarballs import member, packed
+from support.turns import count_examples
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="device nodes need root")
 

@@ -6,7 +6,7 @@ from sampan.oci.digest import chain_ids, sha256_of
 from sampan.oci.image_config import ImageSpec, RootFS
 from sampan.store import leases as leases_module
 from sampan.store.gc import GarbageCollector
-from tarballs import make_tar
+from support.tarballs import make_tar
 
 
 @pytest.fixture(autouse=True)

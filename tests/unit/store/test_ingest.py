@@ -8,7 +8,7 @@ from sampan.errors import DataLoss, InvalidArgument
 from sampan.oci.digest import sha256_of
 from sampan.store.ingest import LayerIngest
 from sampan.store.trees.decompress import Compression
-from tarballs import make_tar
+from support.tarballs import make_tar
 
 
 @pytest.fixture

@@ -10,7 +10,7 @@ from sampan.errors import DataLoss
 from sampan.oci.digest import encoded, sha256_of
 from sampan.store.content import PARTIAL_AGE_S
 from sampan.store.ingest import LayerIngest
-from tarballs import make_tar
+from support.tarballs import make_tar
 
 DATA = os.urandom(3 << 20)
 DIGEST, SIZE = sha256_of(DATA), len(DATA)

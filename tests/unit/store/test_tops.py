@@ -18,8 +18,8 @@ from sampan.store.index_writer import Attestation, IndexPart, IndexWriter
 from sampan.store.layout.load import ImageLoader
 from sampan.store.layout.save import ImageSaver
 from sampan.store.layout.save_published import find_copy
-from stores import open_storage
-from tarballs import make_tar
+from support.stores import open_storage
+from support.tarballs import make_tar
 
 HOST = host_platform()
 APP = parse_reference("app:1")

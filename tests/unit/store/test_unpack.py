@@ -6,7 +6,7 @@ import pytest
 from sampan.errors import DataLoss, InvalidArgument, NotFound
 from sampan.oci.descriptor import Descriptor
 from sampan.oci.digest import chain_ids, sha256_of
-from tarballs import make_tar
+from support.tarballs import make_tar
 
 PLAINS = make_tar({"a": b"1"}), make_tar({"b": b"22"})
 FIRST, SECOND = map(sha256_of, PLAINS)

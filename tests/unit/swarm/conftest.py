@@ -5,9 +5,9 @@ from contextlib import asynccontextmanager
 
 import pytest
 
-from simulation.coroutines import call_coroutine_test
 from simulation.swarm import Swarm
 from simulation.virtual import run
+from support.coroutines import call_coroutine_test
 from unit.swarm.agent.fake_node import World
 
 

@@ -6,7 +6,7 @@ from types import SimpleNamespace
 import pytest
 
 from sampan.takeover import layers
-from tarballs import make_tar
+from support.tarballs import make_tar
 
 
 class Engine:

@@ -14,7 +14,7 @@ from sampan.wire.execs import ExecCreate
 from sampan.wire.networks import NetworkCreate
 from sampan.wire.stdcopy import HEADER, Demultiplexer, Stream, frame
 from sampan.wire.volumes import VolumeCreate
-from turns import count_examples
+from support.turns import count_examples
 
 KEYS = st.sampled_from(
     [

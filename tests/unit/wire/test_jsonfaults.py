@@ -7,7 +7,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from sampan.wire.jsonfaults import find_fault
-from turns import count_examples
+from support.turns import count_examples
 
 
 @pytest.mark.parametrize(

@@ -12,13 +12,13 @@ from timeit import timeit
 
 import pytest
 
-from bench.reliability.outcome import find_monitor
-from bench.speed.filling import archive_images
+from faults.outcome import find_monitor
 from integration.engine.scenes import SERVE, list_states, start_page, start_script
 from integration.harness import busybox_rootfs, eventually, read_page
 from integration.killing import check_whole
 from integration.scripted_registry import ScriptedRegistry, layer_tar
-from turns import choose_by_turn
+from support.filling import archive_images
+from support.turns import choose_by_turn
 
 # parts of the time that an operation takes: an early one and a late one, or all in a full run
 MOMENTS = (*choose_by_turn((0.2, 0.4), "crash"), *choose_by_turn((0.6, 0.8), "crash"))

@@ -4,7 +4,7 @@ from operator import itemgetter
 
 import pytest
 
-from tarballs import make_tar, symlink
+from support.tarballs import make_tar, symlink
 
 
 @pytest.fixture(autouse=True)

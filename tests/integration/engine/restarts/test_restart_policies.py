@@ -8,7 +8,7 @@ from datetime import datetime
 
 import pytest
 
-from bench.reliability.outcome import read_status
+from faults.outcome import read_status
 from integration.engine.scenes import list_events, start_script
 
 

@@ -4,7 +4,7 @@ import shutil
 import subprocess
 import time
 
-from bench.reliability.undo import describe_tree, fill_tree
+from faults.undo import describe_tree, fill_tree
 from integration.clocks.stepped import SteppedClock
 from integration.engine.scenes import SLEEPER, refuse, write_project
 from integration.harness import BUSYBOX, Engine

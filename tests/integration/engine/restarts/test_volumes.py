@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from bench.reliability.undo import describe_tree, fill_tree, kill_undoing
+from faults.undo import describe_tree, fill_tree, kill_undoing
 from integration.engine.scenes import list_events, list_states, list_volumes, refuse
 from integration.harness import BUSYBOX, eventually
 from integration.killing import wait_until

@@ -9,7 +9,7 @@ from sampan.builder.dockerfile.expand import expand, expand_body, expand_words
 from sampan.builder.dockerfile.ignore import IgnoreRules
 from sampan.builder.dockerfile.stages import parse_changes, parse_dockerfile, parse_trigger
 from sampan.errors import SampanError
-from turns import count_examples
+from support.turns import count_examples
 
 WORDS = st.sampled_from(
     [

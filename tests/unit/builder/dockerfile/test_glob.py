@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 from sampan.builder.dockerfile import glob
 from sampan.builder.dockerfile.glob import make_matcher
 from sampan.lib.globbing import Positions
-from turns import count_examples
+from support.turns import count_examples
 
 PIECES = st.sampled_from(["a", "b", "/", "*", "**", "**/", "?", "[ab]", "[^a]", "\\*"])
 

@@ -19,7 +19,7 @@ from sampan.builder.files.context import (
 from sampan.builder.files.selection import SourceMissing, hash_selection, select
 from sampan.builder.files.trees import LinkLoop, resolve
 from sampan.errors import SampanError
-from tarballs import make_tar, member, packed, symlink
+from support.tarballs import make_tar, member, packed, symlink
 
 FILES = make_tar(
     {"./": None, "Dockerfile": b"FROM x\n", "b.txt": b"b", "dir": None, "dir/inner/i": b"i"},

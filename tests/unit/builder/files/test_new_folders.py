@@ -14,7 +14,7 @@ from sampan.builder.files.new_folders import CopyFailed, NewFolders
 from sampan.builder.files.placement import CopyRules, place
 from sampan.builder.files.selection import select
 from sampan.store.trees.diff import write_layer
-from tarballs import folder, member, packed
+from support.tarballs import folder, member, packed
 
 EPOCH_NS = 900_000_000_000_000_000
 LONG = "long-" * 50

@@ -5,7 +5,7 @@ import json
 import pytest
 
 from sampan.cli.contexts import StoredContext
-from tarballs import make_tar
+from support.tarballs import make_tar
 
 ENDPOINTS = (3, {"docker": 3}, {"docker": {"Host": 5}})
 WRONG = [{"Metadata": 3}, *({"Endpoints": one} for one in ENDPOINTS)]

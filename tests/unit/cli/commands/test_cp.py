@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tarballs import folder, make_tar, member, packed, symlink
+from support.tarballs import folder, make_tar, member, packed, symlink
 
 DIRECTORY = (1 << 31) | 0o755
 SYMLINK = (1 << 27) | 0o777

@@ -5,7 +5,7 @@ import json
 
 import pytest
 
-from programs import write_script
+from support.programs import write_script
 
 MINE, ENTRY = ({"auth": base64.b64encode(pair).decode()} for pair in (b"me:secret", b"ci:token"))
 SENT = {"username": "me", "password": "secret", "serveraddress": "reg.example"}

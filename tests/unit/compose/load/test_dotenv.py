@@ -1,4 +1,4 @@
-"""Env files, beyond what tests/compat/compose/corpus/12-dot-env has."""
+"""Env files, beyond what tests/contract/compose/corpus/12-dot-env has."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""Rules of merging that tests/compat/compose/corpus (29 and 57) doesn't show."""
+"""Rules of merging that tests/contract/compose/corpus (29 and 57) doesn't show."""
 
 import pytest
 

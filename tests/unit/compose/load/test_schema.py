@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 
 from sampan.compose.load.failures import BadKey
 from sampan.compose.load.schema import COMPOSE, STACK, check, load_schema
-from turns import count_examples
+from support.turns import count_examples
 from unit.compose.test_load_fuzz import places
 
 VALIDATOR = jsonschema.Draft202012Validator(load_schema(COMPOSE))

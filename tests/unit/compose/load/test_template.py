@@ -1,4 +1,4 @@
-"""The forms of a variable that tests/compat/compose/corpus/11-interpolation doesn't have."""
+"""The forms of a variable that tests/contract/compose/corpus/11-interpolation doesn't have."""
 
 import pytest
 

@@ -1,1 +1,1 @@
-from coroutines import pytest_pyfunc_call  # noqa: F401 - a hook
+from support.coroutines import pytest_pyfunc_call  # noqa: F401 - a hook

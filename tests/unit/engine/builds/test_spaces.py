@@ -10,7 +10,7 @@ from sampan.engine.builds.builds import Builds
 from sampan.engine.builds.request import parse_build_query
 from sampan.errors import InvalidArgument
 from sampan.lib.concurrency.workers import Workers
-from tarballs import member, packed
+from support.tarballs import member, packed
 
 
 def make_builds(kind=Builds, **parts):

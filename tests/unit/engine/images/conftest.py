@@ -1,6 +1,6 @@
 import pytest
 
-from stores import ImageEngine
+from support.stores import ImageEngine
 
 
 class Garbage:

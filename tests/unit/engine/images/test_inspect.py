@@ -10,7 +10,7 @@ from sampan.errors import NotFound
 from sampan.oci.platform import PlatformMismatch, parse_platform
 from sampan.wire.codec import to_plain
 from sampan.wire.images import adapt_inspect, adapt_summary
-from tarballs import once
+from support.tarballs import once
 
 GOLDEN = Path(__file__).parent / "golden"
 API = (1, 41)

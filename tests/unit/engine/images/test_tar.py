@@ -10,7 +10,7 @@ import pytest
 from sampan.errors import InvalidArgument, NotFound, SampanError
 from sampan.oci.platform import parse_platform
 from sampan.oci.reference import parse_reference
-from tarballs import make_tar, once
+from support.tarballs import make_tar, once
 
 
 def collect(items):

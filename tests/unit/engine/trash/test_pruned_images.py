@@ -11,7 +11,7 @@ from sampan.oci.digest import sha256_of
 from sampan.oci.reference import parse_reference
 from sampan.store.image_uses import ImageUses
 from sampan.wire.filters import Filters
-from stores import ImageEngine
+from support.stores import ImageEngine
 
 ALL = Filters({"dangling": ("false",)})
 

@@ -4,7 +4,7 @@ import subprocess
 
 import trustme
 
-from programs import program
+from support.programs import program
 from unit.hub.servers import Program, find_free_port
 
 AUTHORITY = trustme.CA()

@@ -7,7 +7,7 @@ import pytest
 
 from sampan.hub.contents import layers
 from sampan.hub.contents.layers import ScanLimitExceeded, read_layers
-from tarballs import make_tar, symlink
+from support.tarballs import make_tar, symlink
 
 STATUS = "var/lib/dpkg/status"
 

@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 from sampan.lib.gotemplate.nodes import TemplateError
 from sampan.lib.gotemplate.template import Template
 from sampan.lib.gotemplate.values import GoStruct
-from turns import count_examples
+from support.turns import count_examples
 
 DATA = GoStruct({"Name": "c1", "List": ["a", "b"], "Map": {"x": 1, "y": None}, "N": 12, "F": 1.5})
 SYNTAX = """

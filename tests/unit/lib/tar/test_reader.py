@@ -13,7 +13,7 @@ import pytest
 from sampan.lib.tar.pax import CorruptTar, parse_pax_records, sum_bytes
 from sampan.lib.tar.reader import TarEntry, TarKind, TarReader, UnexpectedEof
 from sampan.lib.tar.writer import TarWriter, encode_header
-from tarballs import bare, packed
+from support.tarballs import bare, packed
 
 
 def dribble(data, step):

@@ -4,7 +4,6 @@ import json
 
 import pytest
 
-from programs import write_script
 from sampan.errors import Internal, Unsupported
 from sampan.runtime.additions import SpecAdditions
 from sampan.runtime.cdi.files import read_catalogue
@@ -12,6 +11,7 @@ from sampan.runtime.runtimes import OciRuntime, Runtimes
 from sampan.runtime.spec.facts import HostLimits
 from sampan.runtime.spec.spec_builder import SpecInput, build_spec
 from sampan.wire.containers import DeviceRequest, HostSettings
+from support.programs import write_script
 
 ENV = {"env": ["A=1"]}
 NETWORK = {"netDevices": [{"hostInterfaceName": "vf0", "name": "net1"}]}

@@ -1,6 +1,6 @@
-from programs import write_script
 from sampan.runtime.monitor.loop import Children
 from sampan.runtime.monitor.oci import Runtime
+from support.programs import write_script
 
 
 def test_what_a_monitor_starts_has_none_of_its_environment(tmp_path, monkeypatch, loop):

@@ -2,9 +2,9 @@ from importlib import resources
 
 import pytest
 
-from programs import write_script
 from sampan.runtime.spec import apparmor
 from sampan.runtime.spec.apparmor import NoAppArmor
+from support.programs import write_script
 
 
 @pytest.mark.parametrize(

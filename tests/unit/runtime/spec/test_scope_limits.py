@@ -1,10 +1,10 @@
 import pytest
 
-from programs import write_script
 from sampan.errors import Internal
 from sampan.linux.cgroups import CgroupLimits, DeviceLimit
 from sampan.runtime.spec.scope_limits import tell_systemd
 from sampan.runtime.spec.scope_properties import INFINITY, annotate, list_properties
+from support.programs import write_script
 
 SCOPE = "/system.slice/docker-1f.scope"
 CHANGE = CgroupLimits(pids=20, cpuset_cpus="8")

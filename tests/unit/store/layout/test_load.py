@@ -13,8 +13,8 @@ from sampan.oci.digest import chain_ids, sha256_of
 from sampan.oci.reference import parse_reference
 from sampan.store.layout.load import ImageLoader
 from sampan.store.layout.save import ImageSaver
-from stores import open_storage
-from tarballs import bare, make_tar
+from support.stores import open_storage
+from support.tarballs import bare, make_tar
 
 LAYERS = ONE, TWO = make_tar({"a": b"1" * 3000}), make_tar({"b": b"2", ".wh.a": b""})
 PACKED = [gzip.compress(data) for data in LAYERS]

@@ -10,7 +10,7 @@ import pytest
 
 from sampan.errors import DataLoss, InvalidArgument
 from sampan.store.trees.apply import extract, plain_extract
-from tarballs import make_tar
+from support.tarballs import make_tar
 
 
 def test_the_diff_id_is_of_the_plain_bytes_to_the_end_of_the_stream(tmp_path):

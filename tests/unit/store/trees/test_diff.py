@@ -8,7 +8,7 @@ import pytest
 from sampan.store.trees.apply import extract, plain_extract
 from sampan.store.trees.archive import TreeWriter
 from sampan.store.trees.diff import list_changes, write_layer, write_path, write_tree
-from tarballs import bare, make_tar
+from support.tarballs import bare, make_tar
 
 
 @pytest.fixture

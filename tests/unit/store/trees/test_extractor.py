@@ -15,7 +15,7 @@ import pytest
 
 from sampan.errors import InvalidArgument, SampanError
 from sampan.store.trees.apply import extract, plain_extract
-from tarballs import bare, make_tar
+from support.tarballs import bare, make_tar
 
 DIR = tarfile.DIRTYPE
 

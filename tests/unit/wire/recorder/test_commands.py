@@ -4,8 +4,8 @@ import subprocess
 
 import pytest
 
-from programs import program
 from sampan.wire.recorder.commands import join_command
+from support.programs import program
 
 WORDS = ["", "a b", "it's", "\\", "\\'; exit 1 #", "=ls", "~", "$HOME", "`id`", "*", "!!", "{a,b}"]
 

@@ -1,9 +1,9 @@
 import pytest
 
-from programs import write_script
 from sampan.engine.containers.spec.flat_binds import find_flat, with_mounts_below
 from sampan.runtime.runtimes import OciRuntime, Runtimes
 from sampan.runtime.spec.spec_builder import SpecMount
+from support.programs import write_script
 
 ROOT = (700000, 700000)
 

@@ -15,7 +15,7 @@ from sampan.oci.image_config import ImageSpec, RootFS
 from sampan.oci.manifest import Manifest
 from sampan.oci.reference import parse_reference
 from sampan.registry.keychain import ANONYMOUS
-from tarballs import make_tar
+from support.tarballs import make_tar
 from unit.registry.registry_double import RegistryDouble
 
 
