@@ -145,7 +145,9 @@ def set_back(turn, store):
         left = marks & Sight(year, store).list_marks()
         turn.claim(not left, f"a problem's command sets the data back: {left} is left")
 
-    turn.sequels.append(check)
+    # The start of a stopped service lets a release try again that was only called off.
+    if turn.before[store].phase == RUNNING or not year.has_trap(store):
+        turn.sequels.append(check)
 
 
 def _run_with_effect(turn, service, effect, verb):

@@ -95,8 +95,9 @@ class Year:
     def take(self, step):
         """Take a step. The owner then mends what has failed, and in time starts what is down."""
         self._take(step)
-        for store in list(self.data_problems):
-            self._take(Step(("set-back", store)), "# ")
+        for store in list(self.data_problems) * 2:  # the first may let a broken release try again
+            if store in self.data_problems:
+                self._take(Step(("set-back", store)), "# ")
         for service, memory in self.memory.items():
             if memory.state.version.is_broken and memory.state.phase != ABSENT:
                 self._take(Step(("update", service, "good")), "# ")
