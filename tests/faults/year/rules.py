@@ -131,9 +131,11 @@ def _converge(turn, service, is_done, said):
             if one.line != state.version.line or one >= state.version or may_sink
             if not (one.is_broken and is_steady)
         ]
+        halfway = [] if is_steady else [one._replace(phase=STOPPED) for one in found]
         if not is_done:
-            halfway = [one._replace(phase=STOPPED) for one in found]
-            found += [state, state._replace(data=data), *([] if is_steady else halfway)]
+            found += [state, state._replace(data=data), *halfway]
+        elif turn.is_beside("stop"):  # it came after the plan, and holds for the successor
+            found += halfway
         return found
 
     return apply
