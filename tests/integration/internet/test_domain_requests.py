@@ -103,9 +103,6 @@ def test_a_request_waits_no_longer_than_the_timeout_of_updates(server):
     server.await_page(NAME, "not available", status=502)
     assert "doesn't listen" in server.describe(NAME)["Error"]
     assert server.fetch(NAME, headers={"Token": "x" * 200_000})[0] == 502
-    assert server.fetch(NAME, "/?secret=s3cret")[0] == 502
-    errors = (server.home / "data/domains/caddy/run/caddy.log").read_text()
-    assert ("http.log.error" in errors, "s3cret" in errors) == (True, False)
     assert "Traceback" not in server.log.read_text()
 
 

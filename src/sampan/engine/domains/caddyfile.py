@@ -44,7 +44,7 @@ _OF_VISITORS = (
     *("request>transfer_encoding", "resp_headers", "user_id", "bytes_read", "size"),
 )
 _FORGOTTEN = "\n".join(f"{field} delete" for field in _OF_VISITORS)
-# Caddy encodes each request for every log that could get an error of it, and errors name visitors.
+# Caddy encodes each request in advance for every log that could get an error of it.
 _WITHOUT_REQUESTS = "format filter {\nwrap json\nfields {\nrequest delete\n}\n}"
 _OPTIONS = f"""admin {ADMIN}
 storage file_system {HOME}/{STORAGE}
