@@ -263,9 +263,13 @@ def _is_blamed(update: RecordedFact, headline: RecordedFact) -> bool:
 
 def _is_sequel(done: RecordedFact | None, fact: RecordedFact) -> bool:
     """Tell whether a fact merely completes an update: the new start, the old container's end."""
-    if done is None or done.Kind != facts.UPDATED or fact.Time - done.Time > 600:
+    if done is None or fact.Time - done.Time > 600:
         return False
     is_other = fact.ContainerId != done.ContainerId
+    if done.Kind == facts.STARTED:  # a rolling update that has kept the image
+        return is_other and fact.Container == done.Container and fact.Kind in ENDINGS
+    if done.Kind != facts.UPDATED:
+        return False
     return fact.Kind == facts.STARTED or (is_other and fact.Kind in {*ENDINGS, facts.CREATED})
 
 

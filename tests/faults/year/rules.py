@@ -246,7 +246,7 @@ def crash(turn, service):
 
 @rule(
     "shop, notes",
-    rivals=f"up update rollback guest restore snapshot {REMOVERS}",
+    rivals=f"up update release rollback guest restore snapshot {REMOVERS}",
     points=f"{_REQUESTS}, request 4, request 5, removing, removing 2",
 )
 def down(turn, target):

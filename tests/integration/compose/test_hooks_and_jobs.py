@@ -38,7 +38,7 @@ jobs:
   yearly:
     image: busybox
     command: sh -c "echo ${WORD:-old}; exit 3"
-    triggers: {schedule: ["0 0 1 1 *"]}
+    triggers: {schedule: [{cron: "${CRON:-0 0 1 1 *}", timezone: "${ZONE:-UTC}"}]}
 """
 
 
@@ -126,3 +126,12 @@ def test_scheduled_jobs_follow_the_file(project):
     assert ("proj.yearly" in list_jobs(), "proj.annual" in list_jobs()) == (False, True)
     project.run("down")
     assert "proj." not in list_jobs()
+
+
+def test_a_mistake_in_a_schedule_leaves_the_job_that_works(project):
+    project.write(JOBS)
+    project.run("up", "-d")
+    assert "invalid schedule" in project.run("up", "--dry-run", status=1, CRON="0 25 * * *").stderr
+    assert "unknown time zone" in project.run("up", "-d", status=1, ZONE="Europe/Bern").stderr
+    assert "0 0 1 1 *" in project.engine.sampan("job", "ls").stdout
+    project.run("down")

@@ -189,3 +189,13 @@ def test_a_removed_container_s_problem_does_not_follow_a_namesake():
     renamed = fact("other", ContainerId="namesake", Former="box")
     problems.take(FactEntry(replace(renamed, Subject="crate")), 1)
     assert list(problems.open) == ["box"]
+
+
+@pytest.mark.parametrize(("ended", "chosen"), [("web-1", "started"), ("web-2", "stopped")])
+def test_the_end_of_a_replaced_container_heads_no_story(ended, chosen):
+    told = [
+        fact("created", Container="web-1", ContainerId="new"),
+        fact("started", Container="web-1", ContainerId="new"),
+        fact("stopped", Container=ended, ContainerId="old"),
+    ]
+    assert choose_headline(told, 0).Kind == chosen

@@ -193,9 +193,8 @@ class JobService:
             if other := self._find(name):
                 if other.record.removal:
                     raise Conflict(f"job {name} is being removed")
-                if hash_spec(other.spec) != digest:  # anew: other versions hash other fields
-                    raise AlreadyExists(f"job {name} exists with another spec")
-                return other, False
+                if hash_spec(other.spec) == digest:  # anew: other versions hash other fields
+                    return other, False
             if not is_restored:
                 request = codec.decode(spec.container_spec, CreateRequest)
                 for feature in means.creator.features:
@@ -206,6 +205,8 @@ class JobService:
             )
             runner = JobRunner(means, JobRecord(job))
             job.paused, job.next_fire_at_nano = paused, 0 if paused else runner.find_due(now_ns)
+            if other:  # only now: Compose answers this by removing the job that works
+                raise AlreadyExists(f"job {name} exists with another spec")
             await means.workers.run(means.store.save, runner.record)
             self._adopt(runner)
             return runner, True

@@ -17,6 +17,7 @@ from sampan.compose.apply.translate import CreateInputs, NotHonoured, make_creat
 from sampan.compose.model import labels
 from sampan.compose.model.model import ComposeService, Project
 from sampan.errors import NotFound, SampanError, Unsupported
+from sampan.lib.cron import parse_schedule
 from sampan.lib.jsontext import encode
 from sampan.rpc import jobs
 from sampan.rpc.calls import CallFailed
@@ -112,6 +113,7 @@ def check_scheduled(project: Project, job: ComposeService) -> None:
     """Refuse what the engine can't do for a job without the client."""
     if len(job.schedule) > 1:
         raise NotHonoured(job.name, "triggers.schedule", "can have one entry only")
+    parse_schedule(job.schedule[0].cron)  # its time zone is left to the engine's database
     for kind, file, *_ in list_injected(project, job):
         raise NotHonoured(job.name, f'{kind} "{file.name}"', "needs `file` in a scheduled job")
 

@@ -60,6 +60,7 @@ def run_compose_up(context: ComposeContext, flags: Flags, names: list[str]) -> i
     if not project.list_enabled() and not context.flags.on("all-resources"):
         raise Exit(1, "no service selected")
     if context.dry_run:
+        plan_jobs(context, project, choices)  # refuses what a real `up` would
         return print_dry_run(context, project, choices)
     if flags.on("detach") or flags.on("wait") or flags.on("no-start"):
         return _converge_detached(context, flags, project, choices)
