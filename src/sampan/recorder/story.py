@@ -9,7 +9,9 @@ import time
 import zlib
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
+from heapq import merge
 from itertools import chain
+from operator import attrgetter
 
 import msgspec
 from msgspec.structs import replace
@@ -89,18 +91,34 @@ class Stories(Collaborator):
             story = replace(story, Now=", ".join(states[:4]) or "no container on this machine")
         if not until_s:
             story = replace(story, Related=self._list_related(subject))
+        outages: list[RecordedFact] = []
         if domains := traffic.list_names(subject, members):
             asked = self.store, domains, story.Facts, min(end_s, time.time())
             with suppress(Unavailable):
                 sums = await self.logs.workers.run(traffic.sum_requests, *asked)
                 story = replace(story, Requests=sums)
+                if is_service(subject):
+                    outages = await self.logs.workers.run(
+                        self._read_outages, domains, since_s, end_s
+                    )
         if (headline := story.Headline) is None:
-            return story
+            return _add_facts(story, outages)
         texts, live = story.Lines, self.logs.registry.find(headline.ContainerId or "/")
         if live and headline.Since and live.state.started_ns < headline.Time * NANOS:
             texts = texts or [one.log for one in await self.logs.read_last(live, _SHOWN_LINES)]
         lines = [clean(_COLOURS.sub("", text)) for text in texts[-_SHOWN_LINES:]]
-        return replace(story, Lines=lines, Advice=list(self._advise(story, headline, members)))
+        advice = list(self._advise(story, headline, members))
+        return _add_facts(replace(story, Lines=lines, Advice=advice), outages)
+
+    def _read_outages(
+        self, domains: Sequence[str], since_s: float, end_s: float
+    ) -> list[RecordedFact]:
+        """Return the facts of a service's sites, each with its site in its words. Blocks."""
+        condition = "(subject = ? OR subject GLOB ?) AND time BETWEEN ? AND ?"
+        found = []
+        for name in domains:
+            found += self.read_facts(condition, f"site {name}", f"site {name}/*", since_s, end_s)
+        return [replace(fact, What=f"{fact.Subject} {fact.What}") for fact in found]
 
     def _list_related(self, subject: str) -> list[RecordedFact]:
         """Return the open findings that concern a service."""
@@ -225,6 +243,12 @@ class Stories(Collaborator):
         problems = self.problems.values()
         related = [other.summarize() for other in problems if other.told_with == fact.Subject]
         return make_message(fact, story.Context, lines, related, is_reminder=is_reminder)
+
+
+def _add_facts(story: SubjectStory, more: Sequence[RecordedFact]) -> SubjectStory:
+    """Return a story with further facts among its own, which keep their order."""
+    by_time = attrgetter("Time")
+    return replace(story, Facts=list(merge(story.Facts, sorted(more, key=by_time), key=by_time)))
 
 
 def _rank(story: SubjectStory) -> tuple[bool, bool, float]:

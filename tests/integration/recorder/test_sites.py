@@ -2,6 +2,7 @@
 
 import json
 import random
+import re
 import signal
 
 import pytest
@@ -91,4 +92,6 @@ def test_an_open_outage_outlives_the_daemon_and_the_story_tells_when_it_is_over(
     # The daemon may be killed while it sends the first, which then comes again with the same id.
     assert len({message["id"] for message in night.inbox.list_about("site lasting.test")}) == 2
     assert night.why("site lasting.test").startswith("Over since ")
+    story = server.sampan("why", "lasting").stdout.partition("What happened")[2]
+    assert re.search(r"site lasting.test was down.*\n.*site lasting.test answered again", story)
     server.docker("rm", "-f", "lasting")

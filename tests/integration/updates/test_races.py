@@ -119,3 +119,20 @@ def test_a_replacement_that_compose_gave_up_stays_out_of_the_trash(engine):
         engine.call("POST", f"/containers/create?name={name}", config)
         engine.call("DELETE", f"/containers/{name}")
     assert engine.call("GET", "/trash")["Items"][0]["Name"] == "site-web-1"
+
+
+@pytest.mark.parametrize("point", ["planned", "committing"])
+def test_a_second_client_takes_no_update_out_of_its_change(engine, points, point):
+    history = "/sampan/projects/twice/history"
+    config = CONFIG | {"Labels": CONFIG["Labels"] | {"com.docker.compose.project": "twice"}}
+    engine.call("POST", "/containers/create?name=db", config)
+    engine.call("POST", history, {"Command": "first", "Containers": ["db"]})
+    replace = "/sampan/containers/db/replace", json.dumps({"Config": config})
+    with points.hold(StoppingPoint(point)) as hold, send(engine, *replace) as replacing:
+        eventually(hold.is_reached)
+        engine.call("POST", history, {"Command": "second", "Containers": ["db"]})
+        engine.call("POST", history, {"Error": "it is already being replaced"})
+        hold.end()
+        replacing.getresponse().read()
+    [change] = engine.call("GET", f"{history}?failed=1")
+    assert (change["Command"], change.get("Failed", [])) == ("first", [])

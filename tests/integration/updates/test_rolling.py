@@ -66,7 +66,7 @@ def test_a_successor_is_hidden_until_it_takes_over(make_site):
         assert new not in engine.docker("ps", "-aq", "--no-trunc").stdout
         assert engine.docker(*events, str(time.time())).stdout == ""
         assert fetch(kept) == b"1"
-        assert "already being replaced" in site.compose("up", "-d", check=False).stderr
+        assert "is still running" in site.compose("up", "-d", check=False).stderr
 
         engine.sampan("exec", interim, "touch", "/go")
         assert eventually(lambda: site.ask() == ["2", "2"], 60)

@@ -211,15 +211,14 @@ class _Maker:
             policy = self._options.recreate_dependencies
         if policy is Recreate.NEVER:
             return ""
-        if policy is Recreate.FORCE:
-            return "recreation is forced"
-        reason = self._difference.reason(service, container)
-        if not reason and container.id in self._observed.updating:
+        if container.id in self._observed.updating:
             raise Conflict(
                 f"an update of {container.name} is still running, and goes on by itself: "
                 "try again when it has ended"
             )
-        return reason
+        if policy is Recreate.FORCE:
+            return "recreation is forced"
+        return self._difference.reason(service, container)
 
     def _add_existing(
         self,

@@ -69,7 +69,7 @@ class JobRunner:
     def __init__(self, means: JobMeans, record: JobRecord) -> None:
         self.record = record
         self.spec = record.job.spec or JobSpec()
-        self.schedule = self.spec.trigger and self.spec.trigger.schedule
+        self.schedule = self.spec.trigger.schedule if self.spec.trigger else None
         self.is_gone = False
         self._means = means
         self._lock = asyncio.Lock()  # from reading the record to its commit

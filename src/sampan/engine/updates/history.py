@@ -212,7 +212,12 @@ class ProjectHistories(ContainerVerb, kw_only=True):
         container = self.registry.find(identifier)
         if container is None or container.succession:
             return False
-        return not self.registry.list_counterparts(container.id)
+        return not (self._is_underway(container) or self.registry.list_counterparts(container.id))
+
+    def _is_underway(self, container: Container) -> bool:
+        """Return whether a noted change has begun to replace a container."""
+        is_updated = container.id in self.claims.users.list_updated()
+        return is_updated and self.find_change(container) is not None
 
     def _is_replaced(self, identifier: str) -> bool:
         container = self.registry.find(identifier)
@@ -235,8 +240,10 @@ class ProjectHistories(ContainerVerb, kw_only=True):
         data of the containers in `snapshot`, and of their dependencies.
         """
         async with self._writing:
-            going = list(map(self.registry.get, containers))
-            changes = _keep_last(self._drop_spared(project, going))
+            named = list(map(self.registry.get, containers))
+            changes = _keep_last(self._drop_spared(project, named))
+            # One that is being updated stays with its change, whose name its snapshots have.
+            going = [container for container in named if not self._is_underway(container)]
             change = _find_noted(changes, joining)
             if change is not None:
                 added = [await self._describe(container) for container in going]
