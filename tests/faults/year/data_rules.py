@@ -8,6 +8,7 @@ from faults.year.model import (
     STOPPED,
     Content,
     SavedBackup,
+    State,
     change,
     choose,
     either,
@@ -15,7 +16,7 @@ from faults.year.model import (
 )
 from faults.year.rules import CHANGERS, REMOVERS, START, STOP
 from faults.year.server import read_records
-from faults.year.services import CONTAINERS, DB, NOTES, SERVICES, STORES, WEB
+from faults.year.services import CONTAINERS, DB, NOTES, SERVICES, STORES, WEB, Version
 from faults.year.turn import rule
 
 BACKUP, RESTORE_TEST, JOB = "the backup", "the restore test", "job tidy"  # subjects of alerts
@@ -123,7 +124,8 @@ def lose_machine(year):
     server.project.parent.chmod(0o755)
     server.start()
     for memory in year.memory.values():
-        memory.state = memory.state._replace(phase=ABSENT, data=None)
+        # Only the backup can tell which release of its line a service had.
+        memory.state = State(ABSENT, Version(memory.state.version.line))
         memory.doubted |= memory.told
         memory.told, memory.banned, memory.trashed = set(), set(), []
     year.ledger, year.snapshots, year.is_undo_due = set(saved.ledger), {}, False
