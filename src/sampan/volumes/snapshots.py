@@ -22,6 +22,7 @@ from msgspec import Struct
 
 from sampan.errors import Conflict, InvalidArgument, NotFound
 from sampan.lib.atomicfile import fsync_dir
+from sampan.lib.concurrency.clock import is_ahead
 from sampan.lib.concurrency.thread_streams import BlockingSink, BlockingSource
 from sampan.lib.go import gotime
 from sampan.lib.ids import random_id, short
@@ -126,6 +127,8 @@ class VolumeSnapshots:
                 for snapshot in self.list_all()
                 if snapshot.is_automatic and snapshot.name.startswith(kind)
             ]
+            # Those that a wrong clock has dated are older than they seem.
+            own.sort(key=lambda snapshot: not is_ahead(snapshot.taken_ns, gotime.now_ns()))
             for rank, snapshot in enumerate(reversed(own)):
                 is_due = rank >= KEPT or snapshot.taken_ns + KEPT_NS < gotime.now_ns()
                 if is_due and snapshot.name not in spared:

@@ -9,6 +9,7 @@ So nothing is shrunk: `--replay` takes the list, or any part of it.
 import logging
 import shutil
 import tempfile
+from contextlib import suppress
 from itertools import count
 from pathlib import Path
 
@@ -28,6 +29,11 @@ log = logging.getLogger(__name__)
 YEAR_STEPS = 50
 _FREQUENT = ["kill", "update", "release"] * 4 + ["backup", "rollback", "guest"] * 2 + ["prune"]
 _VISITORS = {"crash", "stop"}  # tell more as the second rule
+_EVIDENCE = {
+    "status.json": "/sampan/status",
+    "snapshots.json": "/sampan/snapshots",
+    "history.json": "/sampan/projects/shop/history?failed=1",
+}
 _TOO_NEW = {"firewall", "restore"}  # for the oldest release
 
 
@@ -151,6 +157,9 @@ def _keep_evidence(server, year):
     folder = Path(tempfile.mkdtemp(prefix="sampan-year-"))
     (folder / "steps").write_text("\n".join([*year.lines, ""]))
     shutil.copy(server.log, folder)
+    with suppress(OSError):  # the engine is wiped already
+        for name, path in _EVIDENCE.items():
+            (folder / name).write_bytes(server.request("GET", path)[1])
     return folder
 
 

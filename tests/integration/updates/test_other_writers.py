@@ -2,6 +2,7 @@
 
 import json
 import shlex
+import shutil
 import time
 from contextlib import closing
 
@@ -263,3 +264,16 @@ def test_a_snapshot_that_waits_for_an_update_lets_it_set_its_data_back(engine, t
         assert "site_data was set back" in site.said
         assert b'"kept"' in connection.getresponse().read()
     assert "2" not in (site.data.with_name("_snapshots") / "kept/_data/runs").read_text()
+
+
+def test_an_update_keeps_its_snapshot_while_others_expire(engine, tmp_path):
+    site = Writer(engine, tmp_path)
+    engine.start_idle("other", "--stop-signal=KILL")
+    labels = {"org.sampan.update.monitor": "0s", "org.sampan.update.drain": "0s"}
+    config = {"Image": BUSYBOX, "Cmd": ["sleep", "600"], "Labels": labels}
+    with site.on_trial():
+        [own] = site.data.with_name("_snapshots").iterdir()
+        for number in range(3):  # as later updates of services that depend on it would
+            shutil.copytree(own, own.with_name(f"{own.name}{number}")).touch()
+        engine.request("POST", "/sampan/containers/other/replace", {"Config": config})
+    assert "site_data was set back" in site.said

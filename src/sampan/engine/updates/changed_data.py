@@ -95,8 +95,11 @@ class ChangedData(ContainerVerb, kw_only=True):
         return ProblemFinding(f"data of {container.service}", what, detail, command, [container])
 
     async def expire_snapshots(self) -> None:
-        """Delete the updates' snapshots whose time is up, unless an open problem needs them."""
+        """Delete the snapshots whose time is up, unless an update or a problem needs them."""
         needed = set()
+        for half in self.registry.list_halves():
+            of_change = half.part.snapshot.rpartition("-")[0]
+            needed |= {half.part.snapshot, of_change}
         for key, failures in self.histories.list_troubled().items():
             present = [member for member in self.registry.list() if member.history_key == key]
             for failure in failures:
