@@ -157,7 +157,10 @@ def check_writers(step):
         if (marks or is_reported) and not step.may_leave_data(store):
             yield f"a failed update undoes what it wrote: {store} has {marks or 'a problem'}"
         has_run = any(state.version.is_broken for state in step.seen[store])
-        if marks and not (is_reported or has_run or sight.container != memory.container):
+        # Without a snapshot the engine goes by the files' times, which lag behind our false clock.
+        is_blind = step.year.server.clock.ahead_ns > 0 and step.has_rule("guest")
+        is_excused = has_run or is_blind or sight.container != memory.container
+        if marks and not (is_reported or is_excused):
             yield f"data that a failed update left are an open problem: {store} has {marks}"
         memory.spoilt |= marks
         memory.last_marks = marks
