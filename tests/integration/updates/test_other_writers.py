@@ -256,13 +256,13 @@ def test_a_failure_after_a_migration_says_that_this_is_not_undone(engine, tmp_pa
 
 def test_a_snapshot_that_waits_for_an_update_lets_it_set_its_data_back(engine, tmp_path):
     site = Writer(engine, tmp_path)
-    snapshots = "/volumes/site_data/snapshots"
     with closing(engine.http()) as connection:
         with site.on_trial():
-            connection.request("POST", f"{snapshots}/create?snapshot=kept&pause=1")
-            eventually(lambda: engine.request("POST", f"{snapshots}/remove?snapshot=x")[0] == 409)
+            connection.request("POST", "/volumes/site_data/snapshots/create?snapshot=kept&pause=1")
+            answer = connection.getresponse()
+            assert b"Copying" in answer.readline()  # so it has its claim
         assert "site_data was set back" in site.said
-        assert b'"kept"' in connection.getresponse().read()
+        assert b'"kept"' in answer.read()
     assert "2" not in (site.data.with_name("_snapshots") / "kept/_data/runs").read_text()
 
 
