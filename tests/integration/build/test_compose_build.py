@@ -103,17 +103,18 @@ def test_a_cancelled_build_leaves_nothing(start, engine, number):
         ),
         (
             "FROM busybox\nFOO bar\n",
-            "failed to solve: dockerfile parse error on line 2: unknown instruction: FOO",
+            "dockerfile parse error on line 2: unknown instruction: FOO",
         ),
         ("FROM busybox\nCOPY nope /\n", "stat nope: file does not exist"),
         ("FROM busybox AS a\nRUN x ${d:?needed}\nENV c=${d:?needed}\n", "d: needed"),
-        ("", "failed to solve: the Dockerfile (Dockerfile) cannot be empty"),
+        ("", "the Dockerfile (Dockerfile) cannot be empty"),
         ("FROM 127.0.0.1:1/nope\n", "connection refused"),
         ("FROM busybox\nRUN --mount=type=secret,id=nope,required true\n", "nope: not found"),
         ("FROM busybox\nRUN --network=host true\n", "network.host"),
     ],
 )
 def test_failures_are_told_in_buildkits_words(compose, engine, dockerfile, message):
+    # Two of the client's calls get the error, so the words before it vary.
     assert message in compose(dockerfile, statuses={1, 17})
     assert not left(engine, "exit 3")
 
