@@ -1,7 +1,7 @@
 """The tutorial, the README and the guides as tests: each command prints what its page shows.
 
-Every page has empty machines of its own (manual/machines.py). A run takes the tutorial, and the
-other pages by turns. `python -m acceptance.manual.rewrite PAGE` brings the outputs up to date.
+Every page has empty machines of its own (manual/machines.py). A run takes the pages by turns.
+`python -m acceptance.manual.rewrite PAGE` brings the outputs up to date.
 """
 
 import time
@@ -18,11 +18,11 @@ GUIDES = [
     for path in (ROOT / "README.md", *sorted((ROOT / "docs/guides").glob("*.md")))
     if "```console" in path.read_text()
 ]
-TURNS = [GUIDES[first::4] for first in range(4)]
+TURNS = [["docs/start.md"], *(GUIDES[first::4] for first in range(4))]
 CHOSEN = [page for turn in choose_by_turn(TURNS, "guides") for page in turn]
 
 
-@pytest.mark.parametrize("name", ["docs/start.md", *CHOSEN])
+@pytest.mark.parametrize("name", CHOSEN)
 def test_commands_print_what_the_page_shows(name, tmp_path):
     page = (ROOT / name).read_text()
     steps = read_steps(page)

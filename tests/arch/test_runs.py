@@ -2,6 +2,7 @@
 
 import subprocess
 import sys
+from itertools import chain
 from pathlib import Path
 
 import pytest
@@ -9,6 +10,16 @@ import pytest
 from runner.changed import find_tests
 from runner.common_run import take_files
 from runner.reports import summarise
+from runner.tours import TURNS, waits_for_its_turn
+
+TESTS = Path(__file__).parents[1]
+
+
+def run_process(folder, *flags):
+    (folder / "taken").mkdir()
+    words = [sys.executable, "-m", "pytest", "-p", "runner.common_run", "--taken", "taken", *flags]
+    plain = {"PYTHONPATH": str(TESTS), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
+    return subprocess.run(words, cwd=folder, env=plain, capture_output=True, text=True, check=False)
 
 
 def test_processes_take_every_test_once_and_leave_together_what_shares_a_lab(tmp_path):
@@ -40,10 +51,7 @@ def test_processes_take_every_test_once_and_leave_together_what_shares_a_lab(tmp
 )
 def test_a_process_fails_with_a_file_that_it_takes(tmp_path, text, status):
     (tmp_path / "test_it.py").write_text(text)
-    (tmp_path / "taken").mkdir()
-    words = [sys.executable, "-m", "pytest", "-p", "runner.common_run", "--taken", "taken"]
-    plain = {"PYTHONPATH": str(Path(__file__).parents[1]), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
-    done = subprocess.run(words, cwd=tmp_path, env=plain, capture_output=True, check=False)
+    done = run_process(tmp_path)
     assert done.returncode == status, done.stdout
 
 
@@ -84,7 +92,7 @@ def test_a_change_has_the_tests_of_its_module_and_of_those_that_use_it(tmp_path)
     assert find("docs/install.md") == ["arch"]
 
 
-def test_tests_are_counted_over_all_reports_and_second_tries(tmp_path):
+def test_tests_are_counted_over_all_reports(tmp_path):
     def write(name: str, **states: str) -> None:
         cases = (
             f'<testcase classname="tests.unit.{name[0]}" name="{test}" time="1">{child}</testcase>'
@@ -92,15 +100,30 @@ def test_tests_are_counted_over_all_reports_and_second_tries(tmp_path):
         )
         (tmp_path / name).write_text(f"<testsuites>{''.join(cases)}</testsuites>")
 
-    write("1.first", good="", shaky="<failure/>", broken="<failure/>")
-    write("1.xml", shaky="", broken="<failure/>")
+    write("1.xml", good="", broken="<failure/>")
     write("2.xml", good="", impossible="<skipped/>")
-    *lines, count = summarise(tmp_path, 7)
-    assert count == "=== 1 failed, 3 passed, 1 skipped in 7s ==="
-    assert "unit.1::shaky" in lines
-    assert "unit.1::broken" not in lines
+    *_, failed, count = summarise(tmp_path, 7)
+    assert failed == "FAILED unit.1::broken"
+    assert count == "=== 1 failed, 2 passed, 1 skipped in 7s ==="
 
-    command = [sys.executable, Path(__file__).parents[1] / "runner/reports.py", "7", tmp_path]
-    for names, status in (("ab", 0), ("abc", 1)):
-        write("3.first", **dict.fromkeys(names, "<failure/>"))
-        assert subprocess.run(command, capture_output=True, check=False).returncode == status
+
+def test_each_tour_exists_and_has_one_turn():
+    for tour in chain(*TURNS):
+        file, _, test = tour.partition("::")
+        assert (TESTS / file).exists()
+        assert not test or f"def {test.partition('[')[0]}(" in (TESTS / file).read_text()
+        taken = [not waits_for_its_turn(f"tests/{tour}", turn) for turn in range(len(TURNS))]
+        assert taken.count(True) == 1, tour
+
+
+@pytest.mark.parametrize(
+    ("flags", "said"),
+    [([], "2 passed"), (["--turn=4"], "2 passed"), (["--turn=5"], "1 passed, 1 deselected")],
+)
+def test_a_tour_waits_for_its_turn_and_its_guard_does_not(tmp_path, flags, said):
+    file = tmp_path / "tests" / TURNS[0][0]
+    file.parent.mkdir(parents=True)
+    file.write_text(
+        "import pytest\ndef test_tour(): pass\n@pytest.mark.guard\ndef test_guard(): pass"
+    )
+    assert f"= {said} in" in run_process(tmp_path, "-o", "markers=guard", *flags).stdout

@@ -46,10 +46,11 @@ def docker_cli() -> str:
 
 def eventually(find: Callable[[], Any], limit_s: float = 60) -> Any:
     """Return the first true result of `find`."""
-    deadline = time.monotonic() + limit_s * PATIENCE
+    began = time.monotonic()
     while not (found := find()):
-        assert time.monotonic() < deadline, describe_wait(find, f"still {found!r}")
-        time.sleep(0.02)
+        waited_s = time.monotonic() - began
+        assert waited_s < limit_s * PATIENCE, describe_wait(find, f"still {found!r}")
+        time.sleep(min(0.02 + waited_s / 10, 0.3))  # asking takes the processor from other tests
     return found
 
 

@@ -9,6 +9,7 @@ from integration.hub import hubs
 from released.versions import RELEASES, find_program
 from support.programs import program
 from support.tarballs import make_tar
+from support.turns import choose_by_turn
 
 
 def copy(source, target, *flags):
@@ -17,7 +18,7 @@ def copy(source, target, *flags):
     return subprocess.run(command, capture_output=True, text=True, check=False)
 
 
-@pytest.mark.parametrize("commit", RELEASES)
+@pytest.mark.parametrize("commit", choose_by_turn(RELEASES, "released hub"))
 def test_the_accounts_and_images_of_a_released_hub_are_there(commit, tmp_path, monkeypatch):
     (tmp_path / "layer.tar").write_bytes(make_tar({"file": b"kept"}))
     hub = hubs.Hub(tmp_path / "hub", "--log-level", "info")

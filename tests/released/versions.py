@@ -8,7 +8,7 @@ import sysconfig
 from pathlib import Path
 
 ROOT = Path(__file__).parents[2]
-RELEASES = ("594aa16", "7ede4515", "42acd119")  # the oldest first
+RELEASES = ("594aa16", "7ede4515", "42acd119", "50a74116")  # the oldest first
 
 
 def find_program(commit):

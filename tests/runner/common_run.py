@@ -7,6 +7,7 @@ What shares an engine or a lab stays together: a file, or a folder of TOGETHER; 
 `--taken` has an empty file for each such group. A process imports only the files that it takes, and
 has a report of its own. Long groups come first, so that all processes end at about the same time.
 They wait a lot, so one process in five begins with the unit tests, which use the idle processor.
+With `--turn`, the tours of other turns are left out, but for their tests that are marked `guard`.
 """
 
 import gc
@@ -15,6 +16,8 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
+
+from runner.tours import waits_for_its_turn
 
 TOGETHER = ("tests/integration/swarm/three_managers", "tests/integration/swarm/one_manager")
 WITH_IMAGES = ("tests/acceptance", "tests/integration/real_programs")
@@ -30,6 +33,7 @@ def pytest_addoption(parser):
     parser.addoption("--taken", type=Path, help="an empty folder that the processes of a run share")
     parser.addoption("--process", type=int, default=1, help="the number of this process")
     parser.addoption("--images-by", help="the pid of the process that makes the base images")
+    parser.addoption("--turn", type=int, help="the number that chooses this run's tours")
 
 
 def pytest_configure(config):
@@ -45,6 +49,15 @@ def pytest_make_collect_report(collector):
         return None
     files.append(collector)
     return pytest.CollectReport(collector.nodeid, "passed", None, [])
+
+
+def pytest_collection_modifyitems(config, items):
+    if config.option.turn is None:
+        return
+    toured = (item for item in items if waits_for_its_turn(item.nodeid, config.option.turn))
+    waiting = [item for item in toured if not item.get_closest_marker("guard")]
+    config.hook.pytest_deselected(items=waiting)
+    items[:] = [item for item in items if item not in waiting]
 
 
 @pytest.hookimpl(tryfirst=True)

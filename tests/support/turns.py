@@ -6,7 +6,7 @@ within some runs.
 """
 
 import os
-import zlib
+import random
 from collections.abc import Sequence
 from typing import TypeVar
 
@@ -19,7 +19,8 @@ def has_turn(choice: Choice, choices: Sequence[Choice], key: str) -> bool:
     """Return whether this run takes `choice` for `key`, which takes one of `choices` per run."""
     if _NUMBER is None:
         return True
-    return choices[(int(_NUMBER) + zlib.crc32(key.encode())) % len(choices)] == choice
+    # by chance, or a tour that has every fourth turn would always get the same choice
+    return random.Random(f"{_NUMBER} {key}").choice(choices) == choice
 
 
 def count_examples(full: int) -> int:

@@ -156,6 +156,7 @@ def test_a_home_server_is_saved_tested_and_restored(tmp_path):
     shutil.rmtree(lost.home, ignore_errors=True)  # where the site's file was restored first
 
 
+@pytest.mark.guard
 def test_the_restore_test_fails_for_broken_data_and_shows_the_log(engine):
     script = "grep -q good /d/state || { echo the table is damaged; exit 3; }; sleep 600"
     engine.run_script("echo good > /d/state", "-vrows:/d")

@@ -76,6 +76,7 @@ def test_create_and_run_send_files_through_a_mounted_socket(engine, laptop):
     assert laptop.sampan("compose", "run", "--rm", "web", *READ.split()).stdout == "2222"
 
 
+@pytest.mark.guard
 def test_a_path_that_the_server_has_keeps_its_meaning(engine, laptop):
     laptop.environment["DOCKER_HOST"] = engine.host
     define_all(laptop)
@@ -103,6 +104,7 @@ def test_a_backup_brings_the_sent_files_to_another_engine(tmp_path):
         assert second.sampan("exec", "shop-web-1", *READ.split()).stdout == "1111"
 
 
+@pytest.mark.guard
 def test_what_is_writable_never_travels(engine, laptop):
     laptop.environment["DOCKER_HOST"] = engine.host
     write_all(laptop, "1")

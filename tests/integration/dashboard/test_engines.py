@@ -12,7 +12,7 @@ from integration.engine.test_other_systems import AS_ON_MACOS
 from integration.harness import BUSYBOX, SAMPAN, Engine, eventually
 from integration.hub.sshd import Sshd
 from integration.updates.test_automatic import Releasing
-from released.versions import RELEASES, find_program
+from released.versions import find_program
 from support.programs import program, write_script
 
 
@@ -44,7 +44,7 @@ def test_a_laptop_sees_an_engine_through_ssh_with_few_logins(file_engine, tmp_pa
 
 def test_the_pages_wait_for_an_engine_that_is_away_and_refuse_an_old_one(tmp_path):
     engine = Engine()
-    engine.program = find_program(RELEASES[-1])
+    engine.program = find_program("42acd119")
     with Served(engine.host, tmp_path) as served:
         assert "The pages wait for the engine." in served.log.read_text()
         for path in ("", "service?name=web", "safety"):

@@ -293,11 +293,13 @@ def test_private_names_own_certificates_and_snippets(server):
         ("shop.test", "--network host", "Caddy needs the ports 80 and 443"),
     ],
 )
+@pytest.mark.guard
 def test_a_label_that_cannot_work_is_refused(machine, domain, flags, reason):
     assert reason in run_site(machine, "wrong", domain, *flags.split(), check=False).stderr
     machine.remove_containers()
 
 
+@pytest.mark.guard
 def test_the_label_of_an_image_has_no_effect_and_the_hosts_network_works(server):
     server.docker("create", "--name", "plain", BUSYBOX)
     server.docker("commit", "-c", f"LABEL {LABEL}=image.test", "plain", "labelled")

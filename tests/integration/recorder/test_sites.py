@@ -53,6 +53,7 @@ def test_requests_are_counted_once_without_their_visitors_and_shown(night):
 
 
 @pytest.mark.parametrize("order", ["rolling", "stop-first"])
+@pytest.mark.guard
 def test_an_update_is_taken_only_if_its_check_answers(night, order):
     def deploy(mode):
         service = {

@@ -66,6 +66,7 @@ def test_a_service_from_its_creation_to_its_rollback(swarm, service):
     assert swarm.docker("service", "inspect", "-f", env, "web").stdout == "null 2\n"
 
 
+@pytest.mark.guard
 def test_a_port_thats_taken_is_refused_with_its_owner(swarm, service):
     service("first", "-d", "-p", "48091:80", *SLEEP)
     words = ("service", "create", "-d", "-p", "48091:80", *SLEEP)

@@ -73,6 +73,7 @@ async def test_a_leader_is_demoted_and_the_last_manager_takes_all_with_it(lab, e
     await lab.init("three")
 
 
+@pytest.mark.guard
 async def test_one_prefix_is_one_swarm(lab, endpoint):
     one = await lab.init("one")
     with pytest.raises(Conflict, match=f"holds a swarm under {lab.etcd.prefix} already"):
@@ -85,6 +86,7 @@ async def test_one_prefix_is_one_swarm(lab, endpoint):
     assert other.store().tables.count(Cluster) == one.store().tables.count(Cluster) == 1
 
 
+@pytest.mark.guard
 async def test_a_manager_with_another_store_is_told(lab, endpoint, monkeypatch):
     await lab.init("one")
     monkeypatch.setattr(swarm, "WAIT_S", 0.5)
@@ -143,6 +145,7 @@ def signed(folder):
     return [str(path) for path in files]
 
 
+@pytest.mark.guard
 async def test_certificates_on_both_ends(nodes, tmp_path):
     authority, certificate, key = signed(tmp_path)
     where = {"cert": certificate, "key": key, "trusted-ca": authority}

@@ -143,6 +143,7 @@ def test_limits_and_pauses_work_in_lxc(lxc):
     assert "started and ended by" in lxc.run("sampan", "setup", "--data-root", lxc.home).stdout
 
 
+@pytest.mark.guard
 def test_lxc_without_nesting_is_refused_with_the_remedy():
     with Lxc(nesting=False) as plain:
         assert "nesting=1" in plain.start(check=False).stderr
@@ -167,6 +168,7 @@ def test_the_client_finds_the_rootless_engine_which_says_what_it_is(rootless):
         ("swarm init", "can't be a node of a swarm"),
     ],
 )
+@pytest.mark.guard
 def test_what_needs_root_is_refused_with_the_reason(rootless, command, reason):
     assert reason in rootless.sampan(*command.split(), check=False).stderr
 
@@ -188,6 +190,7 @@ def test_a_backup_of_subordinate_files_is_restored(rootless):
     assert run(rootless, "-v", "restored:/v", script="cat /v/f; stat -c%u /v/f") == "kept\n7\n"
 
 
+@pytest.mark.guard
 def test_containers_reach_the_host_but_not_its_loopback(rootless):
     with serving(rootless, f"{ADDRESS}:8001"), serving(rootless, "127.0.0.1:8002"):
         rootless.sampan("network", "create", "named")
