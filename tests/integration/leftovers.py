@@ -53,17 +53,18 @@ def _processes(home: Path, tag: str, children: set[tuple]) -> Iterator[str]:
             try:
                 name = (entry / "comm").read_text().strip()
                 command = (entry / "cmdline").read_bytes().decode(errors="replace")
+                group = (entry / "cgroup").read_text()
                 is_unnamed = name.startswith("sampan-") or "forks.py" in command
                 ours = not _has_ended(entry) and (
                     str(home) in command
-                    or f"/sampan-{tag}" in (entry / "cgroup").read_text()
+                    or f"/sampan-{tag}" in group
                     or (is_unnamed and _holds_files_below(entry, home))
                     or (name == "sampan-zygote" and identify(entry.name) in children)
                 )
             except OSError:  # it has ended meanwhile
                 continue
             if ours:
-                yield f"process {entry.name} {name}"
+                yield f"process {entry.name} {name}: {command!r} in {group!r}"
 
 
 def identify(pid: str) -> tuple:

@@ -12,7 +12,8 @@ unpacked, unless it has the blob's own length: some storage labels a layer's own
 """
 
 import re
-from collections.abc import AsyncGenerator, AsyncIterator
+from collections.abc import AsyncGenerator
+from contextlib import aclosing
 
 import aiohttp
 
@@ -45,10 +46,12 @@ async def stream_blob(
     while offset < descriptor.size or offset == 0:
         attempt += 1
         try:
-            async for chunk in _read(repository, sources[0], descriptor, offset, ranged=ranged):
-                offset += len(chunk)
-                attempt = 0
-                yield chunk
+            chunks = _read(repository, sources[0], descriptor, offset, ranged=ranged)
+            async with aclosing(chunks):
+                async for chunk in chunks:
+                    offset += len(chunk)
+                    attempt = 0
+                    yield chunk
             return
         except ErrorAnswer as error:
             if error.status == _RANGE_NOT_SATISFIABLE and ranged and offset:
@@ -70,7 +73,7 @@ async def stream_blob(
 
 async def _read(
     repository: Repository, source: str, descriptor: Descriptor, offset: int, *, ranged: bool
-) -> AsyncIterator[bytes]:
+) -> AsyncGenerator[bytes, None]:
     """Yield a blob's bytes from `offset` on, with one request."""
     headers = AS_STORED | ({"Range": f"bytes={offset}-"} if offset and ranged else {})
     async with repository.request(

@@ -68,6 +68,22 @@ async def test_a_registry_that_stays_ill_is_asked_as_often_as_configured(fetch, 
     assert len(list_ranges(fetch)) == 3
 
 
+async def test_a_download_that_is_given_up_frees_its_connection_at_once(connect):
+    async def send_half(request):
+        response = web.StreamResponse(headers={"Content-Length": str(len(DATA))})
+        await response.prepare(request)
+        await response.write(DATA[:100_000])
+        return response
+
+    repository, _ = await connect(send_half)
+    chunks = stream_blob(repository, BLOB)
+    await anext(chunks)
+    connector = repository._registries.transport._connector
+    assert connector._acquired
+    await chunks.aclose()
+    assert not connector._acquired
+
+
 async def test_endless_breaks_end_in_an_error(fetch):
     with pytest.raises(Unreachable):
         await fetch(hang_up)

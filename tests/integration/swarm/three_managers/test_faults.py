@@ -81,13 +81,15 @@ def test_without_one_of_three_everything_works_and_nothing_wrong_stays_behind(sw
     swarm.wait_for_heartbeats()
     lost.cut()
     try:
+        assert write(at) == 201
+        at.docker("service", "rm", "turn")
+        until(lambda: page(near))  # for now, the lost node's task still gets its turns
+        down = until(lambda: [n for n, state in swarm.statuses(at).items() if state == "down"])
+        assert down == [lost.name], "the nodes that it served have gone to other managers"
+        swarm.until_running(at, "web", REPLICAS)
+        until(lambda: swarm.right_mesh(at, near, "web"))
         with Requests(near) as requests:
-            assert write(at) == 201
-            at.docker("service", "rm", "turn")
-            down = until(lambda: [n for n, state in swarm.statuses(at).items() if state == "down"])
-            assert down == [lost.name], "the nodes that it served have gone to other managers"
             swarm.serve(at, "turn", 2)  # the name, at another address
-            swarm.until_running(at, "web", REPLICAS)
             swarm.until_running(at, "turn", 2)
             at.docker("service", "scale", "-d", "turn=4")
             swarm.until_running(at, "turn", 4)

@@ -11,7 +11,7 @@ the digest and the tree, and fetches what is missing. If they turn out bad it be
 
 import hashlib
 from collections.abc import Callable
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, aclosing
 from enum import StrEnum
 
 from msgspec import Struct, field
@@ -119,11 +119,12 @@ class LayerFetcher(StoreUser, kw_only=True):
             async with layer_ingest(self, lease, (layer.digest, layer.size)) as target:
                 done_bytes = target.kept_bytes
                 is_resumed = done_bytes > 0
-                async for chunk in stream_blob(repository, layer, start=done_bytes):
-                    if not target.try_write(chunk):
-                        await self.workers.run(target.write, chunk)
-                    done_bytes += len(chunk)
-                    publish(LayerState(DownloadPhase.DOWNLOADING, done_bytes))
+                async with aclosing(stream_blob(repository, layer, start=done_bytes)) as chunks:
+                    async for chunk in chunks:
+                        if not target.try_write(chunk):
+                            await self.workers.run(target.write, chunk)
+                        done_bytes += len(chunk)
+                        publish(LayerState(DownloadPhase.DOWNLOADING, done_bytes))
                 publish(LayerState(DownloadPhase.VERIFYING, done_bytes))
                 return await self.workers.run(target.finish, layer.digest, layer.size)
 
