@@ -64,7 +64,7 @@ def _processes(home: Path, tag: str, children: set[tuple]) -> Iterator[str]:
             except OSError:  # it has ended meanwhile
                 continue
             if ours:
-                yield f"process {entry.name} {name}: {command!r} in {group!r}"
+                yield f"process {entry.name} {command!r} in {group!r}: {name}"
 
 
 def identify(pid: str) -> tuple:

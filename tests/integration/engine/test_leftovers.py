@@ -43,7 +43,7 @@ def test_stopped_with_containers_it_leaves_all_of_it_working(engine, number):
     assert any(row.startswith("link br-") for row in left)
     assert any(row.startswith("link sv") for row in left)
     assert any(row.endswith("sampan-monitor") for row in left)
-    assert any(each.startswith(f"process {pid} httpd: ") for each in left)
+    assert any(row.startswith(f"process {pid} ") and row.endswith("httpd") for row in left)
     assert read_page(address) == "page\n"
     engine.shut()
     engine.check_nothing_is_left()
