@@ -37,6 +37,7 @@ from sampan.engine.networks import LocalNetworks
 from sampan.engine.prune_preview import PrunePreview
 from sampan.engine.trash.namesakes import Namesakes
 from sampan.engine.trash.undo import TrashVerbs
+from sampan.engine.updates.broken_off import BrokenOffChanges
 from sampan.engine.updates.data_rollback import DataRollback
 from sampan.engine.volume_copies import VolumeCopier
 from sampan.recorder.recorder import Recorder
@@ -212,6 +213,9 @@ async def _start_copier(
     core.background.spawn(changed.keep_expiring(), what="expiry of snapshots")
     mended = "no longer waits for a set-back"
     core.events.watches.append(ProblemWatch("changed data", changed.find_problems, mended))
+    broken_off = BrokenOffChanges(**core.shared, histories=replacer.histories)
+    watch = ProblemWatch("broken-off changes", broken_off.find_problems, "is no longer half done")
+    core.events.watches.append(watch)
     rollback = DataRollback(
         **core.shared, replacer=replacer, data=replacer.watch.data, copier=copier
     )

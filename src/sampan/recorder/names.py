@@ -9,6 +9,8 @@ from sampan.recorder.store import RecorderStore
 _NAMED = "SELECT name FROM subjects WHERE"
 _SEARCHES = (
     f"{_NAMED} name = ?1",
+    # A service comes before the problems that are named after it, such as "data of shop/web".
+    f"{_NAMED} substr(name, -length(?1) - 1) = '/' || ?1 AND name NOT LIKE '% %'",
     f"{_NAMED} substr(name, -length(?1) - 1) IN ('/' || ?1, ' ' || ?1)",
     """SELECT DISTINCT subject FROM records
     WHERE name = ?1 OR (length(?1) > 3 AND substr(container, 1, length(?1)) = ?1)""",

@@ -109,7 +109,8 @@ class ProjectChange(Wire, frozen=True, kw_only=True):
     """One entry of a project's history; `Time` is in Unix seconds.
 
     The names of the change's snapshots begin with `Snapshot`. `ToldBinds` are the bind mounts of
-    which an `up` has said by now that they go back only on request.
+    which an `up` has said by now that they go back only on request. `Stopped` names the containers
+    that a return of the change's data has stopped at `StoppedNs`, until they have run again.
     """
 
     Number: int
@@ -120,6 +121,8 @@ class ProjectChange(Wire, frozen=True, kw_only=True):
     Snapshot: str = ""
     DataReturned: bool = False
     ToldBinds: list[str] = []
+    Stopped: list[str] = []
+    StoppedNs: int = 0
 
 
 class DataRollbackRequest(Wire, frozen=True, kw_only=True):

@@ -71,7 +71,8 @@ def backup(turn, quality):
         flag.touch()
     ledger = frozenset(() if turn.is_beside("lose") else year.ledger)  # it may save an empty engine
     words = ("backup", "--schedule", "off", "--to", *turn.server.repository)
-    is_unsure = turn.has_rival or "with-data" in turn.other
+    is_removed = tuple(turn.other[:2]) == ("update", NOTES)  # which begins with `rm -f`
+    is_unsure = turn.has_rival or is_removed or "with-data" in turn.other
     is_done, said = turn.run("sampan", *words, may_fail=quality == "failing" or is_unsure)
     flag.unlink(missing_ok=True)
     is_unsure |= turn.is_beside(CHANGERS)

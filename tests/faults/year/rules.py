@@ -174,6 +174,7 @@ def roll_back(turn, service, name, *, with_data=False):
     is_due &= not year.is_aged and turn.before[store].phase == RUNNING
     is_done, said = turn.run(*head, "rollback", *flags, name, may_fail=not is_due)
     is_crossed = turn.is_beside("up update release rollback rename restore undo lose")
+    year.has_broken_off_rollback |= with_data and (not is_done or bool(turn.other))
 
     def replace(state):
         meanwhile = year.list_meanwhile(service) if is_crossed else set()

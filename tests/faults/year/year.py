@@ -58,6 +58,7 @@ class Year:
         self.is_testable = False
         self.has_begun_deaf = False  # a problem may have begun before the receiver was restored
         self.is_aged = False  # the clock was far ahead, so lifetimes may have ended
+        self.has_broken_off_rollback = False  # it may have left a service stopped
         self.clock_set_s = 0
         self.clock_checked_s = 0
         self.writing = threading.Lock()
@@ -165,6 +166,8 @@ class Year:
         """
         if subject in {MACHINE, MEMORY, DATA_DISK} or subject.startswith("disk "):
             return False
+        if subject.startswith("rollback of "):
+            return not self.has_broken_off_rollback
         return not (self.is_aged and "certificate" in subject)
 
     def read_inbox(self):

@@ -29,6 +29,14 @@ async def test_a_project_a_job_and_a_near_name_are_found(shared):
             look_up(store, (), "wbe")
 
 
+async def test_a_service_comes_before_a_problem_that_is_named_after_it(shared):
+    async with open_recorder(shared) as recorder:
+        fact = RecordedFact(Subject="data of shop/web", Kind="other", Time=1, What="changed")
+        recorder._take(FactEntry(fact))
+        await record(recorder)
+        assert look_up(recorder.journal.store, (), "web") == "shop/web"
+
+
 async def test_a_projects_story_begins_with_its_problem_and_has_all_its_facts(shared):
     async with open_recorder(shared) as recorder:
         await record(recorder)

@@ -10,7 +10,7 @@ from sampan.compose.apply.rolling import Pauses, plan_pauses, record_change, rep
 from sampan.compose.model.labels import DEPENDENCIES, NUMBER, SERVICE, parse_dependencies
 from sampan.compose.model.model import Project
 from sampan.compose.model.updates import SHARE
-from sampan.compose.plan.observe import ObservedContainer, list_containers
+from sampan.compose.plan.observe import ObservedContainer, check_migrations_ended, list_containers
 from sampan.errors import Conflict, NotFound, SampanError
 from sampan.lib.labels import UPDATE_SETTING, read_labels
 
@@ -48,6 +48,7 @@ class Rollback:
         self.replaced = [one for one in self._chosen if one.service in self.versions]
         if missing := sorted(self._changes.keys() - {one.service for one in self._chosen}):
             raise NotFound(f"nothing to roll back: service {missing[0]} has no container")
+        check_migrations_ended(present, self._one_shots)
         for service, former in self.versions.items():
             if not all(map(api.find_image, former["Images"])):
                 raise NotFound(f"the former image of service {service} has been removed")

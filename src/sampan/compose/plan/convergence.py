@@ -26,6 +26,7 @@ from sampan.compose.model.updates import read_snapshot, read_update_settings
 from sampan.compose.plan.actions import ActionKind, PlanAction, ProjectPlan
 from sampan.compose.plan.images import ImageChoice, list_other_images, plan_images
 from sampan.compose.plan.observe import ObservedProject, observe, observe_images
+from sampan.compose.plan.ordering import is_awaited
 from sampan.compose.plan.plan import PlanOptions, plan_up
 from sampan.compose.plan.sending import observe_files
 from sampan.errors import SampanError
@@ -183,8 +184,4 @@ def wait_running(
 
 def choose_final_condition(project: Project, name: str) -> str:
     """Choose what to await of a service: completion if depended on so, else running."""
-    for service in project.services.values():
-        how = service.depends_on.get(name)
-        if how is not None and how.condition == COMPLETED:
-            return COMPLETED
-    return RUNNING_OR_HEALTHY
+    return COMPLETED if is_awaited(project, name) else RUNNING_OR_HEALTHY

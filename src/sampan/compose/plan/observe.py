@@ -4,7 +4,7 @@ Networks and volumes are found by name, since another tool may have made them; c
 labels. Nothing here changes or decides anything.
 """
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from functools import partial
 from typing import Any
 
@@ -12,6 +12,7 @@ from sampan.compose.api import EngineApi, Json
 from sampan.compose.apply.parallel import gather
 from sampan.compose.model import labels as names
 from sampan.compose.model.model import Project
+from sampan.errors import Conflict
 from sampan.lib.records import LightRecord
 
 RUNNING = "running"
@@ -185,3 +186,14 @@ def observe(api: EngineApi, project: Project, images: Sequence[str]) -> Observed
         images=known_images,
         updating=frozenset(updating),
     )
+
+
+def check_migrations_ended(present: Iterable[ObservedContainer], awaited: Collection[str]) -> None:
+    """Raise Conflict while a service runs whose end others await: a change would cut it short."""
+    for container in present:
+        if container.state == RUNNING and container.service in awaited and not container.oneoff:
+            raise Conflict(
+                f"{container.name} is still running, and other services wait for its end: "
+                "try again when it has ended",
+                hint=f"if it hangs: sampan stop {container.name}",
+            )

@@ -2,6 +2,7 @@
 
 from collections.abc import Mapping, Sequence
 
+from sampan.compose.apply.conditions import COMPLETED
 from sampan.compose.load.selection import NoSuchService
 from sampan.compose.model.model import ComposeService, Project
 from sampan.errors import InvalidArgument
@@ -65,3 +66,12 @@ def scale_services(project: Project, counts: Mapping[str, int]) -> Project:
             raise NoSuchService(name)
         services[name] = replace(services[name], scale=count)
     return replace(project, services=services)
+
+
+def is_awaited(project: Project, name: str) -> bool:
+    """Return whether another service starts only after this one has ended."""
+    for service in project.services.values():
+        how = service.depends_on.get(name)
+        if how is not None and how.condition == COMPLETED:
+            return True
+    return False

@@ -21,9 +21,10 @@ from sampan.compose.model.model import ComposeService, Project
 from sampan.compose.model.updates import is_rolled, is_sharing
 from sampan.compose.plan.actions import ActionKind, PlanAction, ProjectPlan, Subject, collect_ids
 from sampan.compose.plan.differences import ContainerComparison, explain_kept_image
-from sampan.compose.plan.observe import ObservedContainer, ObservedProject
+from sampan.compose.plan.observe import ObservedContainer, ObservedProject, check_migrations_ended
 from sampan.compose.plan.ordering import (
     SERVICE_MODE,
+    is_awaited,
     list_dependencies,
     list_references,
     order_services,
@@ -63,6 +64,9 @@ def plan_up(project: Project, observed: ObservedProject, options: PlanOptions) -
     for name in order_services(project.services):
         if name not in options.untouched:
             maker.add_service(project.services[name])
+    if maker.has_rolling_updates():
+        awaited = [name for name in project.services if is_awaited(project, name)]
+        check_migrations_ended(observed.containers, awaited)
     stops = maker.stop_dependents()
     gone = orphans if options.remove_orphans else ()
     removals = [_act_on(container, ActionKind.REMOVE, "its service is gone") for container in gone]
@@ -202,6 +206,9 @@ class _Maker:
         for number in range(highest + 1, highest + 1 + wanted - len(existing)):
             name = name_replica(self._project, service, number)
             self._add_creation(service, ActionKind.CREATE, name, "it doesn't exist", number=number)
+
+    def has_rolling_updates(self) -> bool:
+        return bool(self._rolled)
 
     def _explain_recreation(self, service: ComposeService, container: ObservedContainer) -> str:
         """Return why the container must be recreated, or "" if it can stay."""

@@ -3,7 +3,7 @@
 A *migration* is a service whose end another one awaits, and which has a version of the same image.
 """
 
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 
 from msgspec import Struct
 
@@ -28,7 +28,16 @@ def get_service(container: Container) -> str:
 
 
 def list_dependencies(container: Container) -> Iterator[Dependency]:
-    entries = container.given_labels.get(f"{COMPOSE}depends_on", "").split(",")
+    return _parse_dependencies(container.given_labels)
+
+
+def list_awaited(labels: Mapping[str, str]) -> set[str]:
+    """Return the services whose end a container with these labels waits for."""
+    return {entry.service for entry in _parse_dependencies(labels) if entry.is_awaited}
+
+
+def _parse_dependencies(labels: Mapping[str, str]) -> Iterator[Dependency]:
+    entries = labels.get(f"{COMPOSE}depends_on", "").split(",")
     for entry in filter(None, entries):
         service, _, rest = entry.partition(":")
         condition, _, restart = rest.partition(":")
@@ -56,11 +65,8 @@ class ProjectReplicas:
 
     def is_awaited(self, container: Container) -> bool:
         """Return whether a service of the project waits for the container's end."""
-        for replica in self.replicas:
-            for dependency in list_dependencies(replica):
-                if dependency.is_awaited and dependency.service == get_service(container):
-                    return True
-        return False
+        service = get_service(container)
+        return any(service in list_awaited(replica.given_labels) for replica in self.replicas)
 
     def list_migrations(
         self, members: Sequence[Container], follows: Callable[[str], bool]

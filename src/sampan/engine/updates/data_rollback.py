@@ -174,6 +174,7 @@ class DataRollback(ContainerVerb, kw_only=True):
         binds = [place for place in chosen if not place.is_volume]
         async with AsyncExitStack() as restarts:
             async with be_alone(volumes), be_alone(binds, swaps=False):
+                await self._note_stopping(project, users, asked)
                 for user in users:
                     with suppress(NotModified):
                         await self.replacer.stopper.stop(user.id)
@@ -190,6 +191,19 @@ class DataRollback(ContainerVerb, kw_only=True):
         await self.replacer.histories.note_data_returned(project, asked.Changes.values(), own)
         if failures:
             raise Conflict(f"the data are back, but {'; '.join(failures)}")
+
+    async def _note_stopping(
+        self, project: str, users: Sequence[Container], asked: DataRollbackRequest
+    ) -> None:
+        """Note who is stopped and should run again, so that a kill leaves a problem."""
+        replicas = ProjectReplicas(project, self.registry.list())
+        names = [
+            user.name
+            for user in users
+            if self.registry.get(user.id).state.running and not replicas.is_awaited(user)
+        ]
+        if names:
+            await self.replacer.histories.note_stopped(project, max(asked.Changes.values()), names)
 
     async def _start_all(self, users: Sequence[Container]) -> list[str]:
         """Start the stopped users, also those that a killed daemon had stopped; return failures."""

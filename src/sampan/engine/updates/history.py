@@ -4,8 +4,10 @@ A history's key is `Container.history_key`, so it follows a container through `r
 
 A client notes a change before it begins, so that no crash loses it. A noted container counts as
 replaced once it is gone. One that still exists is dropped when its client has failed, or by a later
-note of it: other changes of the project may run side by side. A history ends with its
-project's last container: a rollback after `down` and `up` would go to some much older version.
+note of it: other changes of the project may run side by side. Only a change that has run a
+migration keeps its containers: the next `up` goes on with it, since its snapshots are the last ones
+that fit the old code. A history ends with its project's last container: a rollback after `down` and
+`up` would go to some much older version.
 """
 
 import asyncio
@@ -18,6 +20,7 @@ import msgspec
 from msgspec import field
 from msgspec.structs import replace
 
+from sampan.engine.auto_updates.project import ProjectReplicas, list_awaited
 from sampan.engine.containers.kinds import PROJECT_LABEL, SERVICE_LABEL
 from sampan.engine.containers.record import RETIRED, Container
 from sampan.engine.containers.verb import ContainerVerb
@@ -120,6 +123,26 @@ class ProjectHistories(ContainerVerb, kw_only=True):
         """Return, by history, the failures whose data may still wait for the owner."""
         troubled = {key: _list_problems(changes) for key, changes in self._changes.items()}
         return {key: failures for key, failures in troubled.items() if failures}
+
+    def has_changes(self, project: str) -> bool:
+        return project in self._changes
+
+    def find_half_done(self, project: str) -> ProjectChange | None:
+        """Return the deploy that has run a migration, and hasn't come to all of its containers."""
+        for change in reversed(self._changes.get(project, ())):
+            is_behind = any(self._was_spared(former.Id) for former in change.Replaced)
+            if is_behind and _is_deploy(change.Command) and self.list_migrated(project, change):
+                return change
+        return None
+
+    def list_migrated(self, project: str, change: ProjectChange) -> list[Container]:
+        """Return the migrations that a change has put in place, if they have been started."""
+        replicas = ProjectReplicas(project, self.registry.list())
+        services = self.list_updated_by(project, change.Number)
+        new = [replica for service in services for replica in replicas.list_service(service)]
+        return [
+            replica for replica in new if replica.state.started_ns and replicas.is_awaited(replica)
+        ]
 
     def find_change(self, old: Container) -> ProjectChange | None:
         """Return the change that is replacing a container."""
@@ -237,11 +260,18 @@ class ProjectHistories(ContainerVerb, kw_only=True):
         """Note containers that are about to be replaced, if any. Raises NoSuchContainer.
 
         With `joining`, they are added to the change that has noted that container. Then save the
-        data of the containers in `snapshot`, and of their dependencies.
+        data of the containers in `snapshot`, and of their dependencies. A deploy that comes to what
+        a half-done one has left is part of that one.
         """
         async with self._writing:
             named = list(map(self.registry.get, containers))
-            changes = _keep_last(self._drop_spared(project, named))
+            half_done = self.find_half_done(project) if _is_deploy(command) else None
+            if half_done and (left := _list_noted(half_done, named)):
+                joining = left[0]
+                known = {former.Name for former in half_done.Replaced}
+                named = [container for container in named if container.name not in known]
+                snapshot = [container.id for container in named if container.id in snapshot]
+            changes = _keep_last(self._drop_spared(project, named, is_last_word=not containers))
             # One that is being updated stays with its change, whose name its snapshots have.
             going = [container for container in named if not self._is_underway(container)]
             change = _find_noted(changes, joining)
@@ -256,16 +286,17 @@ class ProjectHistories(ContainerVerb, kw_only=True):
         if change is not None and snapshot:
             await self.data.save_all(list(map(self.registry.get, snapshot)), change.Snapshot)
 
-    def _drop_spared(self, project: str, going: Sequence[Container]) -> list[ProjectChange]:
-        """Return the stored changes without the containers that they will never come to.
-
-        A note with no container `going` is a client's last word.
-        """
+    def _drop_spared(
+        self, project: str, going: Sequence[Container], *, is_last_word: bool
+    ) -> list[ProjectChange]:
+        """Return the stored changes without the containers that they will never come to."""
+        half_done = self.find_half_done(project)
         noted_again = {container.id for container in going}
         since_s = gotime.now_ns() // NANOS - UNDERWAY_S
         changes: list[ProjectChange] = []
         for change in self._changes.get(project, ()):
-            is_over = change.Time < since_s or not (going or change.Command == AUTO_UPDATE)
+            is_old = change.Time < since_s and change is not half_done
+            is_over = is_old or (is_last_word and change.Command != AUTO_UPDATE)
             replaced = [
                 former
                 for former in change.Replaced
@@ -349,6 +380,41 @@ class ProjectHistories(ContainerVerb, kw_only=True):
                 changes.append(replace(_end_problems(change, containers), DataReturned=is_returned))
             await self._store(project, changes)
 
+    async def note_stopped(self, project: str, number: int, names: Collection[str]) -> None:
+        """Note the containers that are stopped from now on, so that a change's data can return."""
+        async with self._writing:
+            changes = list(self._changes.get(project, ()))
+            for index, change in enumerate(changes):
+                if change.Number == number:
+                    stopped = sorted({*change.Stopped, *names})
+                    changes[index] = replace(change, Stopped=stopped, StoppedNs=gotime.now_ns())
+            await self._store(project, changes)
+
+    async def find_left_stopped(
+        self, project: str, containers: Sequence[Container]
+    ) -> tuple[list[Container], int]:
+        """Return the containers that a return of data has stopped, and when it last did so.
+
+        Forget those that have run since, or that it never came to.
+        """
+        left = []
+        since_ns = 0
+        async with self._writing:
+            changes = list(self._changes.get(project, ()))
+            for index, change in enumerate(changes):
+                waiting = [
+                    container
+                    for container in containers
+                    if container.name in change.Stopped
+                    and container.state.started_ns < change.StoppedNs
+                    and (not container.state.running or self.claims.is_barred(container))
+                ]
+                changes[index] = replace(change, Stopped=sorted(kept.name for kept in waiting))
+                left += [container for container in waiting if not container.state.running]
+                since_ns = max(since_ns, change.StoppedNs)
+            await self._store(project, changes)
+        return left, since_ns
+
     async def end_problems(self, old: Container) -> None:
         """Note that a container whose updates had failed is replaced by another version."""
         async with self._writing:
@@ -383,6 +449,16 @@ def _find_noted(changes: Sequence[ProjectChange], identifier: str) -> ProjectCha
     return None
 
 
+def _is_deploy(command: str) -> bool:
+    return command not in {"", "rollback", AUTO_UPDATE}
+
+
+def _list_noted(change: ProjectChange, containers: Sequence[Container]) -> list[str]:
+    """Return the ids of those of the containers that a change has noted."""
+    noted = {former.Id for former in change.Replaced}
+    return [container.id for container in containers if container.id in noted]
+
+
 def _get_service(former: ReplacedContainer) -> str:
     return (former.Config.Labels or {}).get(SERVICE_LABEL, "")
 
@@ -412,8 +488,17 @@ def _keep_last(changes: list[ProjectChange]) -> list[ProjectChange]:
 
 
 def _is_retried(failed: ProjectChange, later: ProjectChange) -> bool:
-    """Return whether a change repeated a failed one at once, on the data which that one left."""
+    """Return whether a change repeated a failed one at once, on the data which that one left.
+
+    After a change that ran a migration and installed nothing, the next release is such a retry.
+    """
     tried = [former.Differences for former in later.Replaced]
     tried += [failure.Differences for failure in later.Failed]
     is_same = any(failure.LeftTraces and failure.Differences in tried for failure in failed.Failed)
-    return is_same and not failed.DataReturned and later.Time - failed.Time < RETRY_S
+    awaited = set()
+    for former in later.Replaced:
+        awaited |= list_awaited(former.Config.Labels or {})
+    replaced = set(map(_get_service, failed.Replaced))
+    has_only_migrated = bool(failed.Failed and replaced) and replaced <= awaited
+    is_soon = later.Time - failed.Time < RETRY_S
+    return (is_same or has_only_migrated) and is_soon and not failed.DataReturned

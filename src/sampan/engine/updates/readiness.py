@@ -11,6 +11,7 @@ from sampan.engine.containers.record import HEALTH_HEALTHY, UNSTARTED, Container
 from sampan.engine.containers.registry import ContainerRegistry
 from sampan.engine.containers.run.health import HealthChecks
 from sampan.engine.containers.verb import ContainerVerb
+from sampan.engine.domains.routes import list_routes
 from sampan.engine.sites.checks import find_check_failure
 from sampan.engine.updates.data import UpdateData
 from sampan.engine.updates.drain import ConnectionWatch
@@ -18,6 +19,7 @@ from sampan.engine.updates.policy import choose_timeout_s, read_policy
 from sampan.errors import Conflict
 from sampan.lib.ids import ContainerId
 from sampan.lib.labels import TRASH
+from sampan.network.model import HOST
 
 LOOK_S = 0.1
 WRITING_S = 30.0  # a container that changed its data this recently gets as much more time,
@@ -100,7 +102,8 @@ class ReadinessWatch(ContainerVerb, kw_only=True):
                 lack = await self._find_lack(present, listened)
                 if not lack and (present.state.health is not None or up_s >= policy.monitor_s):
                     if present.succession:  # only the new version is judged by its site
-                        lack = await find_check_failure(present, self.workers)
+                        lack = await self._find_deaf_domain(present)
+                        lack = lack or await find_check_failure(present, self.workers)
                     if not lack:
                         return
                 if lack and waited_s > limit_s:
@@ -132,6 +135,20 @@ class ReadinessWatch(ContainerVerb, kw_only=True):
         if missing := published.intersection(listened) - listening:
             return f"doesn't listen on port {min(missing)}"
         return "doesn't listen on any port" if listened and not listening else ""
+
+    async def _find_deaf_domain(self, new: Container) -> str:
+        """Return which domain would lead to a port without a listener, unless it did so before."""
+        old = self.registry.find(new.part.other)
+        listened = new.part.listened or ()
+        formers = list_routes(old) if old else []
+        excused = {route.port for route in formers if route.port not in listened}
+        routes = [route for route in list_routes(new) if route.port not in excused]
+        if routes and new.host.NetworkMode != HOST:  # there, Caddy also reaches loopback
+            listening = await self.workers.run(list_listening, new.state.pid)
+            for route in routes:
+                if route.port not in listening:
+                    return f"doesn't listen on port {route.port}, where {route.name} leads,"
+        return ""
 
     async def watch_connections(self, old: Container) -> ConnectionWatch:
         """Begin to watch a retired container's connections. Raises OSError."""

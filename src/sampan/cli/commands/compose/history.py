@@ -54,7 +54,8 @@ def run_compose_rollback(context: ComposeContext, flags: Flags, names: list[str]
         if snapshot:
             context.say(f"restore {place}: back to the snapshot {snapshot}")
         else:
-            context.warn(f"{place} stays as it is: it has no snapshot from before the change")
+            why = "it has no snapshot from before the change, or is back already"
+            context.warn(f"{place} stays as it is: {why}")
     if context.dry_run:
         for one in rollback.replaced:
             former = _describe_image(rollback.versions[one.service])

@@ -1,0 +1,112 @@
+"""Deploys with a migration that are interrupted, repeated or met by another command."""
+
+import signal
+
+import pytest
+
+from integration.harness import Engine, eventually
+from integration.points.holds import StoppingPoints
+from integration.updates.test_data import Writer
+from integration.updates.test_other_writers import list_problems
+from sampan.lib.concurrency.points import StoppingPoint
+
+# It waits while the file `hold` is there, and fails halfway in a version that is called so.
+MIGRATION = """echo begin$VERSION >>/d/schema
+while [ -e /d/hold ]; do sleep .1; done
+[ $VERSION != bad ] && echo end$VERSION >>/d/schema
+"""
+MORE = """depends_on: {migrate: {condition: service_completed_successfully}}
+  migrate: {image: app, command: sh /m, volumes: ['data:/d', './migration:/m:ro']}
+x-sampan: {update: rolling}"""
+FIRST = ["begin1", "end1"]
+
+
+@pytest.fixture(scope="module")
+def holding():
+    engine = Engine()
+    points = StoppingPoints(engine.home)
+    engine.program = points.program
+    with engine.running():
+        yield engine, points
+
+
+@pytest.fixture
+def site(holding, tmp_path):
+    engine, _ = holding
+    (tmp_path / "migration").write_text(MIGRATION)
+    yield Writer(engine, tmp_path, update="snapshot: true", more=MORE, restart="unless-stopped")
+    engine.remove_containers()
+    engine.call("POST", '/volumes/prune?filters={"all":["true"]}')
+
+
+def read_schema(site):
+    return (site.data / "schema").read_text().split()
+
+
+def interrupt_migration(site):
+    """Leave the migration of version 2 running, without its client."""
+    (site.data / "hold").touch()
+    site.release("2")
+    with site.spawn("up", "-d") as client:
+        eventually(lambda: "begin2" in read_schema(site))
+        client.send_signal(signal.SIGINT)
+        client.wait()
+
+
+def end_migration(site):
+    (site.data / "hold").unlink()
+    site.engine.wait_for("site-migrate-1", "exited")
+
+
+def test_no_command_cuts_a_running_migration_short(site):
+    interrupt_migration(site)
+    site.release("3")
+    for words in (("up", "-d"), ("rollback",), ("rollback", "--with-data")):
+        refused = site.compose(*words, check=False)
+        assert "site-migrate-1 is still running" in refused.stderr
+    end_migration(site)
+    assert read_schema(site) == [*FIRST, "begin2", "end2"]
+
+
+@pytest.mark.parametrize("version", ["2", "3"])
+def test_the_next_up_goes_on_with_a_deploy_that_was_broken_off(site, version):
+    interrupt_migration(site)
+    end_migration(site)
+    site.engine.restart()
+    problem = eventually(lambda: list_problems(site.engine).get("deploy of site"))
+    assert "migrate has run, so the old code of web has migrated data" in problem["Text"]
+
+    if version != "2":
+        site.release(version)
+    site.compose("up", "-d")
+    assert "deploy of site" not in list_problems(site.engine)
+    assert len(site.engine.call("GET", "/sampan/projects/site/history")) == 1
+    site.compose("rollback", "--with-data")
+    assert read_schema(site) == FIRST
+    assert site.read_runs()[-1] == "1"
+
+
+def test_a_rollback_of_the_mended_release_goes_back_before_the_failed_migration(site):
+    site.release("bad")
+    assert site.compose("up", "-d", check=False).returncode == 1
+    site.release("2")
+    site.compose("up", "-d")
+    site.compose("rollback", "--with-data")
+    assert read_schema(site) == FIRST
+
+
+def test_a_rollback_that_was_killed_is_a_problem_until_its_services_run(holding, site):
+    engine, points = holding
+    site.release("2")
+    site.compose("up", "-d")
+    with points.hold(StoppingPoint.SETTING_BACK) as hold, site.spawn("rollback", "--with-data"):
+        eventually(hold.is_reached)
+        assert "rollback of site" not in list_problems(engine)
+        engine.stop(signal.SIGKILL)
+    engine.start()
+    problem = eventually(lambda: list_problems(engine).get("rollback of site"))
+    assert "it has left web stopped" in problem["Text"]
+    site.compose("rollback", "--with-data")
+    assert "rollback of site" not in list_problems(engine)
+    site.compose("stop")
+    assert "rollback of site" not in list_problems(engine)

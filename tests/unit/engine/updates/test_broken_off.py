@@ -1,0 +1,30 @@
+"""When a half-done deploy counts as broken off."""
+
+from types import SimpleNamespace
+from unittest.mock import AsyncMock
+
+from msgspec.structs import replace
+
+from sampan.engine.containers.record import RunState
+from sampan.engine.updates.broken_off import BrokenOffChanges
+from sampan.lib.go import gotime
+from unit.engine.containers.samples import container
+
+
+async def test_it_is_reported_at_rest_and_later_work_does_not_hide_it(shared, registry):
+    migration = container("migrate", state=RunState(started_ns=5, finished_ns=6))
+    web = container("web", state=RunState(pid=7, started_ns=gotime.now_ns()))
+    histories = SimpleNamespace(
+        has_changes=lambda key: key == web.history_key,
+        find_half_done=lambda _: SimpleNamespace(Replaced=[SimpleNamespace(Id=web.id)]),
+        list_migrated=lambda *_: [migration],
+        find_left_stopped=AsyncMock(return_value=([], 0)),
+    )
+    changes = BrokenOffChanges(**shared, histories=histories, _began_ns=1)
+    await registry.add(web)
+    assert await changes.find_problems() == [], "a container has only just been started"
+    for started_ns in (1, gotime.now_ns()):
+        state = RunState(pid=7, started_ns=started_ns)
+        await registry.update(web.id, lambda found, state=state: replace(found, state=state))
+        (problem,) = await changes.find_problems()
+        assert problem.what == "was broken off"
