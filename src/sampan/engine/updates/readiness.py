@@ -143,7 +143,8 @@ class ReadinessWatch(ContainerVerb, kw_only=True):
         formers = list_routes(old) if old else []
         excused = {route.port for route in formers if route.port not in listened}
         routes = [route for route in list_routes(new) if route.port not in excused]
-        if routes and new.host.NetworkMode != HOST:  # there, Caddy also reaches loopback
+        # Under gVisor or Kata no listener can be seen. On the host, Caddy also reaches loopback.
+        if routes and listened and new.host.NetworkMode != HOST:
             listening = await self.workers.run(list_listening, new.state.pid)
             for route in routes:
                 if route.port not in listening:
