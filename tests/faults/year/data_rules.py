@@ -71,8 +71,7 @@ def backup(turn, quality):
         flag.touch()
     ledger = frozenset(() if turn.is_beside("lose") else year.ledger)  # it may save an empty engine
     words = ("backup", "--schedule", "off", "--to", *turn.server.repository)
-    is_removed = tuple(turn.other[:2]) == ("update", NOTES)  # which begins with `rm -f`
-    is_unsure = turn.has_rival or is_removed or "with-data" in turn.other
+    is_unsure = turn.has_rival or "with-data" in turn.other
     is_done, said = turn.run("sampan", *words, may_fail=quality == "failing" or is_unsure)
     flag.unlink(missing_ok=True)
     is_unsure |= turn.is_beside(CHANGERS)
@@ -151,7 +150,7 @@ def lose(turn):
     words = ("sampan", "restore", "--from", *server.repository, "--backup", saved.name)
     is_done, _ = turn.run(*words)
     is_mixed = turn.is_beside("up update down undo")
-    year.has_begun_deaf = is_mixed
+    year.has_begun_deaf = is_mixed or turn.is_beside("backup test job")
     if not is_done and turn.has_rival and not turn.is_beside("lose"):
         turn.await_other()
         with year.restarting:

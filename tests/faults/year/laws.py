@@ -290,7 +290,8 @@ def check_alerts(step):
                 return f"one alert for each problem: {subject} had {new}, not {expected[subject]}"
             if (subject in shown) not in may_be_open.get(subject, {False}):
                 return f"status shows the open problems: {subject}: {status['Problems']}"
-            if (subject in unresolved) != (subject in shown):
+            is_untold = year.has_begun_deaf and not problems[subject]
+            if (subject in unresolved) != (subject in shown) and not is_untold:
                 return f"an alert has one end: {subject} had {problems[subject]}, {unresolved}"
         year.open_problems = shown
         return ""

@@ -132,7 +132,10 @@ class Turn:
 
     @property
     def has_rival(self):
-        return self.is_beside(" ".join(RULES[self.words[0]].rivals))
+        rivals = RULES[self.words[0]].rivals
+        if "down" in rivals and tuple(self.other[:2]) == ("update", NOTES):  # begins with `rm -f`
+            return self.is_beside("update")
+        return self.is_beside(" ".join(rivals))
 
     def run(self, *words, may_fail=False):
         """Run a command; return whether it has succeeded, and what it has printed."""
