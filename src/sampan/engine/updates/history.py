@@ -14,32 +14,40 @@ import asyncio
 from collections.abc import Collection, Sequence
 from contextlib import suppress
 from functools import partial
-from operator import attrgetter
 
 import msgspec
 from msgspec import field
 from msgspec.structs import replace
 
-from sampan.engine.auto_updates.project import ProjectReplicas, list_awaited
-from sampan.engine.containers.kinds import PROJECT_LABEL, SERVICE_LABEL
+from sampan.engine.auto_updates.project import ProjectReplicas
+from sampan.engine.containers.kinds import PROJECT_LABEL
 from sampan.engine.containers.record import RETIRED, Container
 from sampan.engine.containers.verb import ContainerVerb
 from sampan.engine.definitions.containers import ContainerDefinitions
 from sampan.engine.events import EngineEvent
+from sampan.engine.updates.changes import (
+    begin_change,
+    close_problems,
+    find_noted,
+    get_service,
+    is_deploy,
+    is_retried,
+    keep_last,
+    list_images,
+    list_noted,
+    list_problems,
+)
 from sampan.engine.updates.data import UpdateData
 from sampan.engine.updates.differences import describe_differences, describe_known_differences
-from sampan.engine.updates.outcomes import is_failure_of
 from sampan.errors import NotFound, SampanError
 from sampan.lib.go import gotime
 from sampan.lib.units import NANOS
 from sampan.store.metadata import Documents
-from sampan.volumes.snapshots import BEFORE_UPDATE, KEPT_NS, format_time
+from sampan.volumes.snapshots import KEPT_NS
 from sampan.wire.replacement import AUTO_UPDATE, FailedUpdate, ProjectChange, ReplacedContainer
 
 KIND = "project-history"  # of the documents
-KEPT = 10
 IMAGES_KEPT_S = 30 * 86400  # but for those of the last change
-RETRY_S = 3600
 UNDERWAY_S = 86400  # for which a change may still come to its containers
 
 
@@ -95,7 +103,7 @@ class ProjectHistories(ContainerVerb, kw_only=True):
             troubled = [
                 replace(change, Replaced=[])
                 for change in self._changes.pop(key)
-                if _list_problems([change]) and change.Time > since_s and not key.startswith("/")
+                if list_problems([change]) and change.Time > since_s and not key.startswith("/")
             ]
             if troubled:
                 self._changes[key] = troubled
@@ -117,11 +125,11 @@ class ProjectHistories(ContainerVerb, kw_only=True):
             replaced = [former for former in change.Replaced if self._is_replaced(former.Id)]
             if replaced or (failed and change.Failed):
                 listed.append(replace(change, Replaced=replaced))
-        return _keep_last(listed)
+        return keep_last(listed)
 
     def list_troubled(self) -> dict[str, list[FailedUpdate]]:
         """Return, by history, the failures whose data may still wait for the owner."""
-        troubled = {key: _list_problems(changes) for key, changes in self._changes.items()}
+        troubled = {key: list_problems(changes) for key, changes in self._changes.items()}
         return {key: failures for key, failures in troubled.items() if failures}
 
     def has_changes(self, project: str) -> bool:
@@ -131,7 +139,7 @@ class ProjectHistories(ContainerVerb, kw_only=True):
         """Return the deploy that has run a migration, and hasn't come to all of its containers."""
         for change in reversed(self._changes.get(project, ())):
             is_behind = any(self._was_spared(former.Id) for former in change.Replaced)
-            if is_behind and _is_deploy(change.Command) and self.list_migrated(project, change):
+            if is_behind and is_deploy(change.Command) and self.list_migrated(project, change):
                 return change
         return None
 
@@ -146,13 +154,13 @@ class ProjectHistories(ContainerVerb, kw_only=True):
 
     def find_change(self, old: Container) -> ProjectChange | None:
         """Return the change that is replacing a container."""
-        return _find_noted(self._changes.get(old.history_key, ()), old.id)
+        return find_noted(self._changes.get(old.history_key, ()), old.id)
 
     def list_updated_by(self, project: str, number: int) -> list[str]:
         """Return the services that a change has replaced, and no later one."""
         last: dict[str, int] = {}
         for change in self.list_changes(project):
-            last |= dict.fromkeys(map(_get_service, change.Replaced), change.Number)
+            last |= dict.fromkeys(map(get_service, change.Replaced), change.Number)
         return [service for service in last if last[service] == number]
 
     def list_told_binds(self, project: str) -> list[str]:
@@ -201,14 +209,14 @@ class ProjectHistories(ContainerVerb, kw_only=True):
         if not changes or changes[-1].Number != number:
             raise NotFound(f"project {project} has no change {number}")
         attempts = [changes.pop()]
-        while changes and _is_retried(changes[-1], attempts[0]):
+        while changes and is_retried(changes[-1], attempts[0]):
             attempts.insert(0, changes.pop())
         return attempts
 
     def name_snapshot(self, old: Container) -> str:
         """Return how the names of the snapshots begin for the change that replaces a container."""
         changes = self._changes.get(old.history_key, ())
-        return (_find_noted(changes, old.id) or _begin_change(changes, "")).Snapshot
+        return (find_noted(changes, old.id) or begin_change(changes, "")).Snapshot
 
     def map_images(self) -> dict[str, int]:
         """Map the images that a rollback may need to how many changes ago they were replaced."""
@@ -217,7 +225,7 @@ class ProjectHistories(ContainerVerb, kw_only=True):
         for noted in self._changes.values():
             for age, change in self._rank_changes(noted):
                 if age == 0 or change.Time > since_s:
-                    for image in _list_images(change):
+                    for image in list_images(change):
                         ages[image] = min(age, ages.get(image, age))
         return ages
 
@@ -265,16 +273,16 @@ class ProjectHistories(ContainerVerb, kw_only=True):
         """
         async with self._writing:
             named = list(map(self.registry.get, containers))
-            half_done = self.find_half_done(project) if _is_deploy(command) else None
-            if half_done and (left := _list_noted(half_done, named)):
+            half_done = self.find_half_done(project) if is_deploy(command) else None
+            if half_done and (left := list_noted(half_done, named)):
                 joining = left[0]
                 known = {former.Name for former in half_done.Replaced}
                 named = [container for container in named if container.name not in known]
                 snapshot = [container.id for container in named if container.id in snapshot]
-            changes = _keep_last(self._drop_spared(project, named, is_last_word=not containers))
+            changes = keep_last(self._drop_spared(project, named, is_last_word=not containers))
             # One that is being updated stays with its change, whose name its snapshots have.
             going = [container for container in named if not self._is_underway(container)]
-            change = _find_noted(changes, joining)
+            change = find_noted(changes, joining)
             if change is not None:
                 added = [await self._describe(container) for container in going]
                 joined = replace(change, Replaced=[*change.Replaced, *added])
@@ -313,7 +321,7 @@ class ProjectHistories(ContainerVerb, kw_only=True):
         command: str,
         going: Sequence[Container],
     ) -> ProjectChange:
-        change = _begin_change(earlier, command)
+        change = begin_change(earlier, command)
         # A change that has just given way to this one may still be taking its snapshot.
         for stored in self._changes.get(project, ()):
             if stored.Snapshot.rstrip("x") == change.Snapshot.rstrip("x"):
@@ -331,10 +339,10 @@ class ProjectHistories(ContainerVerb, kw_only=True):
         async with self._writing:
             changes = list(self._changes.get(old.history_key, ()))
             if failure.IsProblem:  # it has taken over what earlier failures left
-                changes = [_end_problems(change, [old]) for change in changes]
-            change = _find_noted(changes, old.id)
+                changes = [close_problems(change, [old]) for change in changes]
+            change = find_noted(changes, old.id)
             if change is None:
-                change = _begin_change(changes, "update")
+                change = begin_change(changes, "update")
                 change = replace(change, Snapshot=new.part.snapshot.rpartition("-")[0])
                 changes.append(change)
             changes[changes.index(change)] = replace(
@@ -364,7 +372,7 @@ class ProjectHistories(ContainerVerb, kw_only=True):
             failed = {failure.Service: replace(failure, LeftTraces=True) for failure in last.Failed}
             for former in last.Replaced:
                 if self._was_spared(former.Id):
-                    service = _get_service(former)
+                    service = get_service(former)
                     failed.setdefault(service, FailedUpdate(Service=service, Reason=error))
             if failed:
                 changes[changes.index(last)] = replace(last, Failed=list(failed.values()))
@@ -377,7 +385,9 @@ class ProjectHistories(ContainerVerb, kw_only=True):
             changes = []
             for change in self._changes.get(project, ()):
                 is_returned = change.DataReturned or change.Number in numbers
-                changes.append(replace(_end_problems(change, containers), DataReturned=is_returned))
+                changes.append(
+                    replace(close_problems(change, containers), DataReturned=is_returned)
+                )
             await self._store(project, changes)
 
     async def note_stopped(self, project: str, number: int, names: Collection[str]) -> None:
@@ -421,84 +431,10 @@ class ProjectHistories(ContainerVerb, kw_only=True):
             changes = self._changes.get(old.history_key, ())
             with suppress(SampanError, OSError):  # its version tells the same
                 await self._store(
-                    old.history_key, [_end_problems(change, [old]) for change in changes]
+                    old.history_key, [close_problems(change, [old]) for change in changes]
                 )
 
     async def _store(self, project: str, changes: list[ProjectChange]) -> None:
         if changes != self._changes.get(project, []):
             await self.workers.run(self.documents.put, project, msgspec.json.encode(changes))
             self._changes[project] = changes
-
-
-def _begin_change(earlier: Sequence[ProjectChange], command: str) -> ProjectChange:
-    number = earlier[-1].Number + 1 if earlier else 1
-    now_ns = gotime.now_ns()
-    return ProjectChange(
-        Number=number,
-        Time=now_ns // NANOS,
-        Command=command,
-        Replaced=[],
-        Snapshot=f"{BEFORE_UPDATE}{format_time(now_ns)}.{number}",
-    )
-
-
-def _find_noted(changes: Sequence[ProjectChange], identifier: str) -> ProjectChange | None:
-    for change in reversed(changes):
-        if any(former.Id == identifier for former in change.Replaced):
-            return change
-    return None
-
-
-def _is_deploy(command: str) -> bool:
-    return command not in {"", "rollback", AUTO_UPDATE}
-
-
-def _list_noted(change: ProjectChange, containers: Sequence[Container]) -> list[str]:
-    """Return the ids of those of the containers that a change has noted."""
-    noted = {former.Id for former in change.Replaced}
-    return [container.id for container in containers if container.id in noted]
-
-
-def _get_service(former: ReplacedContainer) -> str:
-    return (former.Config.Labels or {}).get(SERVICE_LABEL, "")
-
-
-def _list_problems(changes: Sequence[ProjectChange]) -> list[FailedUpdate]:
-    return [failure for change in changes for failure in change.Failed if failure.IsProblem]
-
-
-def _end_problems(change: ProjectChange, containers: Sequence[Container]) -> ProjectChange:
-    """Return a change in which the failures of these containers' services wait for nobody."""
-    failed = []
-    for failure in change.Failed:
-        is_ended = any(is_failure_of(failure, container) for container in containers)
-        failed.append(replace(failure, IsProblem=False) if is_ended else failure)
-    return replace(change, Failed=failed)
-
-
-def _list_images(change: ProjectChange) -> list[str]:
-    return [image for former in change.Replaced for image in former.Images]
-
-
-def _keep_last(changes: list[ProjectChange]) -> list[ProjectChange]:
-    """Return the last changes; failed ones displace none that a rollback can undo."""
-    done = [change for change in changes if change.Replaced]
-    failed = [change for change in changes if not change.Replaced]
-    return sorted(done[-KEPT:] + failed[-KEPT:], key=attrgetter("Number"))
-
-
-def _is_retried(failed: ProjectChange, later: ProjectChange) -> bool:
-    """Return whether a change repeated a failed one at once, on the data which that one left.
-
-    After a change that ran a migration and installed nothing, the next release is such a retry.
-    """
-    tried = [former.Differences for former in later.Replaced]
-    tried += [failure.Differences for failure in later.Failed]
-    is_same = any(failure.LeftTraces and failure.Differences in tried for failure in failed.Failed)
-    awaited = set()
-    for former in later.Replaced:
-        awaited |= list_awaited(former.Config.Labels or {})
-    replaced = set(map(_get_service, failed.Replaced))
-    has_only_migrated = bool(failed.Failed and replaced) and replaced <= awaited
-    is_soon = later.Time - failed.Time < RETRY_S
-    return (is_same or has_only_migrated) and is_soon and not failed.DataReturned
