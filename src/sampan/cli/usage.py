@@ -48,6 +48,9 @@ NOT_BUILT = {
     "updates add": "give the container a label such as org.sampan.update=patch",
 }
 
+# What people type who know other tools, and what does that here.
+_ELSEWHERE = {"deploy": "compose up -d", "rollback": "compose rollback", "registry": "hub"}
+
 
 def _format_explanation(flag: Flag) -> str:
     """Return a flag's help text, followed by its default if it has one."""
@@ -175,8 +178,11 @@ def complain(group: str, word: str) -> int:
         return 1
     path = f"{PROGRAM} {group}".rstrip()
     usage = f"\nUsage:  {path}\n" if group else ""
+    guess = suggest(path, word, _list_words(group))
+    if words in _ELSEWHERE:
+        guess = f"\nDid you mean '{PROGRAM} {_ELSEWHERE[words]}'?\n"
     sys.stderr.write(
-        f"{PROGRAM}: unknown command: {path} {word}\n{suggest(path, word, _list_words(group))}"
+        f"{PROGRAM}: unknown command: {path} {word}\n{guess}"
         f"{usage}\nRun '{path} --help' for more information\n"
     )
     return 1

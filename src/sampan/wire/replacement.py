@@ -19,7 +19,10 @@ class InjectedFile(Wire, frozen=True, kw_only=True):
 
 
 class ReplaceRequest(Wire, frozen=True, kw_only=True):
-    """`Pauses` are the stages at which the engine waits for the client."""
+    """`Pauses` are the stages at which the engine waits for the client.
+
+    `IsPrepared` says that a `pre_start` hook has run, and may have changed the data.
+    """
 
     Config: CreateRequest
     Platform: str = ""
@@ -28,6 +31,7 @@ class ReplaceRequest(Wire, frozen=True, kw_only=True):
     StopTimeout: int | None = None
     Pauses: list[str] | None = None
     Files: list[InjectedFile] = []
+    IsPrepared: bool = False
 
 
 class ChangeRequest(Wire, frozen=True, kw_only=True):

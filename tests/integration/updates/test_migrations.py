@@ -7,7 +7,7 @@ import pytest
 from integration.harness import Engine, eventually
 from integration.points.holds import StoppingPoints
 from integration.updates.test_data import Writer
-from integration.updates.test_other_writers import list_problems
+from integration.updates.test_other_writers import list_problems, run_printed_command
 from sampan.lib.concurrency.points import StoppingPoint
 
 # It waits while the file `hold` is there, and fails halfway in a version that is called so.
@@ -31,12 +31,17 @@ def holding():
 
 
 @pytest.fixture
-def site(holding, tmp_path):
+def engine(holding):
     engine, _ = holding
-    (tmp_path / "migration").write_text(MIGRATION)
-    yield Writer(engine, tmp_path, update="snapshot: true", more=MORE, restart="unless-stopped")
+    yield engine
     engine.remove_containers()
     engine.call("POST", '/volumes/prune?filters={"all":["true"]}')
+
+
+@pytest.fixture
+def site(engine, tmp_path):
+    (tmp_path / "migration").write_text(MIGRATION)
+    return Writer(engine, tmp_path, update="snapshot: true", more=MORE, restart="unless-stopped")
 
 
 def read_schema(site):
@@ -93,6 +98,33 @@ def test_a_rollback_of_the_mended_release_goes_back_before_the_failed_migration(
     site.compose("up", "-d")
     site.compose("rollback", "--with-data")
     assert read_schema(site) == FIRST
+
+
+@pytest.mark.parametrize("setting", ["auto", "true"])
+def test_a_failure_says_that_it_has_not_undone_a_pre_start_hook(engine, tmp_path, setting):
+    more = "pre_start: [{command: [sh, -c, 'echo $$VERSION >>/data/schema']}]"
+    site = Writer(engine, tmp_path, update=f"snapshot: {setting}", more=more)
+    site.release("crash")
+    forecast = site.compose("--dry-run", "up", "-d", check=False).stdout
+    assert "but not what pre_start wrote" in forecast
+    said = site.compose("up", "-d", check=False).stderr
+    assert "(a pre_start hook has run before the update" in said
+    assert "data of site/web" in list_problems(engine)
+    if setting == "true":
+        assert run_printed_command(engine, said).returncode == 0
+        assert read_schema(site) == ["1"]
+
+
+def test_no_deploy_cuts_a_running_hook_short(engine, tmp_path):
+    more = "pre_start: [{command: [sh, -c, 'while [ -e /data/hold ]; do sleep .1; done']}]"
+    site = Writer(engine, tmp_path, more=more)
+    (site.data / "hold").touch()
+    site.release("2")
+    with site.spawn("up", "-d") as client:
+        eventually(lambda: "pre_start" in engine.sampan("ps").stdout)
+        assert "pre_start-0 is still running" in site.compose("up", "-d", check=False).stderr
+        (site.data / "hold").unlink()
+        assert client.wait() == 0
 
 
 def test_a_rollback_that_was_killed_is_a_problem_until_its_services_run(holding, site):

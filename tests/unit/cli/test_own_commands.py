@@ -139,6 +139,7 @@ def test_an_id_is_never_taken_for_a_span(sampan, engine, text):
     [
         ("backup /mnt/b", "sampan backup --to /mnt/b"),
         ("backup s3:host/bucket", "sampan backup --to s3:host/bucket"),
+        ("rollback", "Did you mean 'sampan compose rollback'?"),
         ("backup tset", "Did you mean 'sampan backup test'?"),
         ("backup restore", "see 'sampan restore --help'"),
         ("domains add shop.example.com", "org.sampan.domain=NAME"),

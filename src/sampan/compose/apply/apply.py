@@ -291,6 +291,7 @@ class Apply:
             "Platform": service.platform,
             "RenewVolumes": self._options.renew_volumes,
             "StopTimeout": self._options.stop_timeout_s,
+            "IsPrepared": bool(service.pre_start),
         }
         pauses = plan_pauses(self._api, self._project, service)
         try:

@@ -58,10 +58,11 @@ def _ask(
 
 
 def _list_migrations(project: Project, plan: ProjectPlan, service: str) -> list[str]:
-    """Return the services that the plan changes, and whose end this one waits for."""
+    """Name what runs before a service's update: changed services that it waits for, and hooks."""
     changed = {action.key for action in plan.changes}
     needs = project.services[service].depends_on
-    return [name for name in needs if needs[name].condition == COMPLETED and name in changed]
+    awaited = [name for name in needs if needs[name].condition == COMPLETED and name in changed]
+    return [*awaited, "pre_start"] if project.services[service].pre_start else awaited
 
 
 def _advise_on_bind(path: str, service: str) -> str:

@@ -189,11 +189,12 @@ def observe(api: EngineApi, project: Project, images: Sequence[str]) -> Observed
 
 
 def check_migrations_ended(present: Iterable[ObservedContainer], awaited: Collection[str]) -> None:
-    """Raise Conflict while a service runs whose end others await: a change would cut it short."""
+    """Raise Conflict while a hook or an `awaited` service runs: a change would cut it short."""
     for container in present:
-        if container.state == RUNNING and container.service in awaited and not container.oneoff:
+        is_awaited = container.service in awaited and not container.oneoff
+        if container.state == RUNNING and (is_awaited or names.HOOK in container.labels):
             raise Conflict(
-                f"{container.name} is still running, and other services wait for its end: "
+                f"{container.name} is still running, and a service waits for its end: "
                 "try again when it has ended",
                 hint=f"if it hangs: sampan stop {container.name}",
             )

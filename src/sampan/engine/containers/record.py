@@ -158,6 +158,7 @@ class Succession(Struct, frozen=True):
     a retired container's time for its connections. A successor has the name of its `snapshot`, the
     ports that the old container `listened` on once it only has to get ready, and when it is undone
     the `outcomes` for its data. `called_off` means that a user has stopped the service.
+    `is_prepared` means that a hook has run with the data before the update.
     """
 
     role: str
@@ -171,6 +172,7 @@ class Succession(Struct, frozen=True):
     other_writers: dict[str, str] | None = None
     outcomes: tuple[DataOutcome, ...] | None = None  # None: an earlier version wrote a `report`
     report: str = ""
+    is_prepared: bool = False
 
     @property
     def is_beside(self) -> bool:

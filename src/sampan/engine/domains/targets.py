@@ -111,7 +111,7 @@ def _list_warnings(container: Container) -> list[str]:
     policy = container.host.RestartPolicy
     if container.kind.is_saved and (not policy or policy.Name in {"", "no"}):
         warnings.append(
-            f"{container.name} has no restart policy, so its site stays down after a reboot:"
+            f"{container.known_name} has no restart policy, so its site stays down after a reboot:"
             " add `restart: unless-stopped`"
         )
     return warnings

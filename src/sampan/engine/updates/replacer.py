@@ -85,6 +85,7 @@ class ReplaceOptions(Struct, frozen=True):
     stop_timeout_s: int | None = None
     listener: StageListener = _ignore_stage
     files: Sequence[InjectedFile] = ()
+    is_prepared: bool = False  # by a `pre_start` hook
 
 
 _USUAL = ReplaceOptions()
@@ -213,6 +214,7 @@ class Replacer(ContainerVerb, kw_only=True):
             old.name,
             snapshot=f"{self.histories.name_snapshot(old)}-{short(new.id)}",
             other_writers={},
+            is_prepared=options.is_prepared,
         )
         await pass_point(StoppingPoint.PLANNED)
         new = replace(new, succession=succession, lineage="" if old.project else old.history_key)

@@ -50,8 +50,13 @@ class SetBack(ContainerVerb, kw_only=True):
                 if place.path not in own:
                     outcome = DataOutcome(Place=place.name, Result=DataResult.OF_DEPENDENCY)
                     outcomes[place.name] = outcome
-        for migration in self._list_migrations(new, needed, change) if change else ():
-            reached = [migration, *self.data.list_needed([migration])]
+        migrations = {  # with the containers whose data each could reach
+            migration.name: [migration, *self.data.list_needed([migration])]
+            for migration in (self._list_migrations(new, needed, change) if change else ())
+        }
+        if new.part.is_prepared:
+            migrations["a pre_start hook"] = [new, *needed]
+        for migration, reached in migrations.items():
             for place in await self.claims.users.list_written(reached):
                 before = outcomes.get(place.name)
                 outcomes[place.name] = await self._judge_migrated(new, place, migration, before)
@@ -79,10 +84,10 @@ class SetBack(ContainerVerb, kw_only=True):
         ]
 
     async def _judge_migrated(
-        self, new: Container, place: DataPlace, migration: Container, before: DataOutcome | None
+        self, new: Container, place: DataPlace, migration: str, before: DataOutcome | None
     ) -> DataOutcome:
         """Return the outcome for a place that a migration could reach before the update began."""
-        why = f"{migration.name} has run before the update"
+        why = f"{migration} has run before the update"
         if before and before.Result is DataResult.SET_BACK:
             why += f"; only later writes went back, and are kept as {before.Snapshot}"
         outcome = await self._offer_snapshot_of_change(new, place, why)

@@ -126,6 +126,7 @@ class UpdateRouter(Collaborator, kw_only=True):
                 asked.StopTimeout,
                 listen,
                 asked.Files,
+                asked.IsPrepared,
             )
             try:
                 request = adapt_request(asked.Config, call.answers)
