@@ -74,10 +74,10 @@ class EngineApi:
             return False
         try:
             self.client.post(f"/sampan/projects/{quote(project)}/history", body=body)
-        except EngineError:  # a proxy that allows only Docker's routes
-            if body.get("Snapshot"):
+        except EngineError as error:
+            if body.get("Snapshot") or error.status == 409:
                 raise
-            return False
+            return False  # a proxy that allows only Docker's routes
         return True
 
     def list_changes(self, project: str) -> list[Json]:

@@ -39,6 +39,7 @@ from sampan.engine.trash.namesakes import Namesakes
 from sampan.engine.trash.undo import TrashVerbs
 from sampan.engine.updates.broken_off import BrokenOffChanges
 from sampan.engine.updates.data_rollback import DataRollback
+from sampan.engine.updates.rivals import RivalChanges
 from sampan.engine.volume_copies import VolumeCopier
 from sampan.recorder.recorder import Recorder
 from sampan.recorder.routes import RecorderRouter
@@ -219,7 +220,7 @@ async def _start_copier(
     rollback = DataRollback(
         **core.shared, replacer=replacer, data=replacer.watch.data, copier=copier
     )
-    updates = UpdateRouter(replacer=replacer, rollback=rollback)
+    updates = UpdateRouter(replacer=replacer, rollback=rollback, rivals=RivalChanges(**core.shared))
     return [*make_copy_routes(copier), *updates.routes(), *automatic.make_routes(rollback)]
 
 

@@ -37,13 +37,15 @@ class ReplaceRequest(Wire, frozen=True, kw_only=True):
 class ChangeRequest(Wire, frozen=True, kw_only=True):
     """A command, and the ids of the containers that it is about to replace.
 
-    The data of those in `Snapshot` are saved first. `Error` ends a change that has failed.
+    The data of those in `Snapshot` are saved first. `Error` ends a change that has failed. One that
+    `IsRolling` is refused while another such change of its containers goes on.
     """
 
     Command: str = ""
     Containers: list[str] | None = None
     Snapshot: list[str] | None = None
     Error: str = ""
+    IsRolling: bool = False
 
 
 class ReplacedContainer(Wire, frozen=True, kw_only=True):
@@ -115,6 +117,7 @@ class ProjectChange(Wire, frozen=True, kw_only=True):
     The names of the change's snapshots begin with `Snapshot`. `ToldBinds` are the bind mounts of
     which an `up` has said by now that they go back only on request. `Stopped` names the containers
     that a return of the change's data has stopped at `StoppedNs`, until they have run again.
+    `IsRetry`, in answers, says that the change has repeated the failed one before it.
     """
 
     Number: int
@@ -127,6 +130,7 @@ class ProjectChange(Wire, frozen=True, kw_only=True):
     ToldBinds: list[str] = []
     Stopped: list[str] = []
     StoppedNs: int = 0
+    IsRetry: bool = False
 
 
 class DataRollbackRequest(Wire, frozen=True, kw_only=True):

@@ -7,6 +7,7 @@ the model goes on from it. No I/O.
 """
 
 import math
+from functools import cache
 from typing import NamedTuple
 
 from faults.year.services import Version
@@ -81,15 +82,20 @@ def explore(state, first, second, between):
 
     `between` is what the engine may do by itself at any moment.
     """
-    states = set(between(state))
-    if not (first or second):
-        return states, states
-    ends, seen = set(), set(states)
-    for own, other in ((first, second), (second, first)):
-        for following in {found for one in states for found in own[0](one)} if own else ():
-            more_ends, more_seen = explore(following, own[1:], other, between)
-            ends, seen = ends | more_ends, seen | more_seen
-    return ends, seen
+
+    @cache  # the interleavings are many, their states few
+    def go_on(state, *lists):
+        states = set(between(state))
+        if not any(lists):
+            return states, states
+        ends, seen = set(), set(states)
+        for own, other in (lists, lists[::-1]):
+            for following in {found for one in states for found in own[0](one)} if own else ():
+                more_ends, more_seen = go_on(following, own[1:], other)
+                ends, seen = ends | more_ends, seen | more_seen
+        return ends, seen
+
+    return go_on(state, tuple(first), tuple(second))
 
 
 class Memory:

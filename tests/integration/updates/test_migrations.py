@@ -17,7 +17,12 @@ while [ -e /d/hold ]; do sleep .1; done
 """
 MORE = """depends_on: {migrate: {condition: service_completed_successfully}}
   migrate: {image: app, command: sh /m, volumes: ['data:/d', './migration:/m:ro']}
-x-sampan: {update: rolling}"""
+  worker:
+    image: app
+    command: sleep 600
+    stop_signal: KILL
+    depends_on: {migrate: {condition: service_completed_successfully}}
+x-sampan: {update: {order: rolling, monitor: 0s, drain: 0s}}"""
 FIRST = ["begin1", "end1"]
 
 
@@ -46,6 +51,12 @@ def site(engine, tmp_path):
 
 def read_schema(site):
     return (site.data / "schema").read_text().split()
+
+
+def list_versions(engine):
+    """Return the versions of web and worker, which both run."""
+    names = ("site-web-1", "site-worker-1")
+    return {engine.sampan("exec", name, "sh", "-c", "echo -n $VERSION").stdout for name in names}
 
 
 def interrupt_migration(site):
@@ -79,7 +90,7 @@ def test_the_next_up_goes_on_with_a_deploy_that_was_broken_off(site, version):
     end_migration(site)
     site.engine.restart()
     problem = eventually(lambda: list_problems(site.engine).get("deploy of site"))
-    assert "migrate has run, so the old code of web has migrated data" in problem["Text"]
+    assert "migrate has run, so the old code of web, worker has migrated data" in problem["Text"]
 
     if version != "2":
         site.release(version)
@@ -89,6 +100,61 @@ def test_the_next_up_goes_on_with_a_deploy_that_was_broken_off(site, version):
     site.compose("rollback", "--with-data")
     assert read_schema(site) == FIRST
     assert site.read_runs()[-1] == "1"
+
+
+def test_the_old_release_s_up_leaves_the_problem_and_the_way_back(engine, site):
+    first = engine.inspect("site-web-1")["Image"]
+    interrupt_migration(site)
+    end_migration(site)
+    engine.sampan("tag", first, "app")
+    site.compose("up", "-d")
+    engine.restart()
+    site.compose("rollback", "--with-data")
+    assert read_schema(site) == FIRST
+    assert list_versions(engine) == {"1"}
+    assert "deploy of site" not in list_problems(engine)
+
+
+@pytest.mark.parametrize("then", ["the printed command", "a retry", "a hotfix"])
+def test_all_services_go_back_with_the_data_of_a_half_failed_release(engine, site, then):
+    (site.data / "crash-2").touch()
+    site.release("2")
+    said = site.compose("up", "-d", check=False).stderr
+    assert list_versions(engine) == {"1", "2"}
+    if then == "the printed command":
+        assert run_printed_command(engine, said).returncode == 0
+    else:
+        (site.data / "crash-2").unlink()
+        if then == "a hotfix":
+            site.release("3")
+        site.compose("up", "-d")
+        site.compose("rollback", "--with-data")
+    assert read_schema(site) == FIRST
+    assert list_versions(engine) == {"1"}
+
+
+def test_no_rollback_begins_while_an_update_goes_on_without_its_client(site):
+    with site.hold() as client:
+        eventually(lambda: "2" in site.read_runs())
+        client.kill()
+    for flags in ((), ("--with-data",)):
+        assert "is being updated" in site.compose("rollback", *flags, check=False).stderr
+    (site.data / "wait-2").unlink()
+
+
+def test_of_two_deploys_at_once_one_is_refused_and_the_other_recorded(holding, site):
+    engine, points = holding
+    site.release("2")
+    ids = [found["Id"] for found in engine.call("GET", "/containers/json")]
+    with points.hold(StoppingPoint.HELD_STILL) as hold, site.spawn("up", "-d") as client:
+        eventually(hold.is_reached)
+        body = {"Command": "up", "Containers": ids, "IsRolling": True}
+        status, said = engine.request("POST", "/sampan/projects/site/history", body)
+        assert (status, b"another command" in said) == (409, True)
+        hold.end()
+        assert client.wait() == 0
+    (change,) = engine.call("GET", "/sampan/projects/site/history")
+    assert len(change["Replaced"]) == 3
 
 
 def test_a_rollback_of_the_mended_release_goes_back_before_the_failed_migration(site):
@@ -137,7 +203,7 @@ def test_a_rollback_that_was_killed_is_a_problem_until_its_services_run(holding,
         engine.stop(signal.SIGKILL)
     engine.start()
     problem = eventually(lambda: list_problems(engine).get("rollback of site"))
-    assert "it has left web stopped" in problem["Text"]
+    assert "it has left web, worker stopped" in problem["Text"]
     site.compose("rollback", "--with-data")
     assert "rollback of site" not in list_problems(engine)
     site.compose("stop")

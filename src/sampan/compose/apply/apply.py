@@ -99,7 +99,9 @@ class Apply:
             one.container.id: one.key for one in actions if one.container and one.kind in kinds
         }
         saved = [one for one, key in going.items() if read_snapshot(self._project, key) == "true"]
-        with record_change(self._api, self._project.name, self._options.command, [*going], saved):
+        is_rolling = any(action.kind is ActionKind.REPLACE for action in actions)
+        name, command = self._project.name, self._options.command
+        with record_change(self._api, name, command, [*going], saved, is_rolling=is_rolling):
             try:
                 run_steps(self._add_waits(plan, steps), self._options.parallel)
             except KeyboardInterrupt:

@@ -36,7 +36,8 @@ class Rollback:
         lasting = [container for container in present if container.service not in self._one_shots]
         self._done = _list_replaced_before_kill(changes, lasting) if with_data else set()
         self._has_data = with_data and not self._done
-        self._changes = _choose(changes[:-1] if self._done else changes, names, with_data=with_data)
+        finished = changes[:-1] if self._done else changes
+        self._changes = _choose(finished, names, with_data=with_data)
         undone = _map_undone(changes, self._changes) if self._has_data else {}
         self._changes |= undone
         self.versions = {
@@ -44,6 +45,8 @@ class Rollback:
             for service, change in self._changes.items()
             if service not in undone and (former := group_by_service(change).get(service))
         }
+        if with_data and not undone:
+            self._follow_migrations(finished, lasting)
         self._chosen = [one for each in self._changes for one in present if one.service == each]
         self.replaced = [one for one in self._chosen if one.service in self.versions]
         if missing := sorted(self._changes.keys() - {one.service for one in self._chosen}):
@@ -52,6 +55,26 @@ class Rollback:
         for service, former in self.versions.items():
             if not all(map(api.find_image, former["Images"])):
                 raise NotFound(f"the former image of service {service} has been removed")
+
+    def _follow_migrations(self, changes: list[Json], lasting: Sequence[ObservedContainer]) -> None:
+        """Take the services that await a migration back to before it, as their data go there.
+
+        A change counts with the failed attempts just before it, which may have updated some.
+        """
+        for change in list(self._changes.values()):
+            formers: dict[str, Json] = {}
+            for attempt in reversed(_list_attempts(changes, change)):  # the first one's count
+                formers |= group_by_service(attempt)
+            migrations = self._one_shots & formers.keys()
+            later = [other for other in changes if other["Number"] > change["Number"]]
+            moved_on = {service for other in later for service in group_by_service(other)}
+            tied = {
+                member.service for member in lasting if migrations & _list_awaited(member.labels)
+            }
+            tied |= migrations & self.versions.keys()
+            for service in sorted((tied & formers.keys()) - moved_on):
+                self._changes.setdefault(service, change)
+                self.versions[service] = formers[service]
 
     def return_data(self, *, dry_run: bool) -> dict[str, str]:
         """Return the data to their snapshots, and name these; "" for data that stay as they are."""
@@ -134,12 +157,21 @@ def _list_one_shots(changes: list[Json], present: Sequence[ObservedContainer]) -
     labels = [container.labels for container in present]
     for change in changes[-1:]:
         labels += [former["Config"]["Labels"] for former in change["Replaced"]]
-    awaited = set()
-    for own in labels:
-        for service, (condition, _) in parse_dependencies(own.get(DEPENDENCIES, "")).items():
-            if condition == COMPLETED:
-                awaited.add(service)
-    return awaited
+    return {service for own in labels for service in _list_awaited(own)}
+
+
+def _list_awaited(labels: Mapping[str, str]) -> set[str]:
+    """Return the services for whose end a container with these labels waits."""
+    needs = parse_dependencies(labels.get(DEPENDENCIES, ""))
+    return {service for service, (condition, _) in needs.items() if condition == COMPLETED}
+
+
+def _list_attempts(changes: list[Json], change: Json) -> list[Json]:
+    """Return a change, after the failed ones that it has repeated."""
+    first = last = changes.index(change)
+    while first and changes[first].get("IsRetry"):
+        first -= 1
+    return changes[first : last + 1]
 
 
 def _list_services(change: Json, *, with_data: bool) -> list[str]:

@@ -60,13 +60,24 @@ def replace_container(
 
 @contextmanager
 def record_change(
-    api: EngineApi, project: str, command: str, containers: Sequence[str], saved: Sequence[str] = ()
+    api: EngineApi,
+    project: str,
+    command: str,
+    containers: Sequence[str],
+    saved: Sequence[str] = (),
+    *,
+    is_rolling: bool = True,
 ) -> Iterator[None]:
     """Put those of the containers that the block replaces into the project's history.
 
     The engine first takes snapshots of the data of those in `saved`, and of their dependencies.
     """
-    body = {"Command": command, "Containers": list(containers), "Snapshot": list(saved)}
+    body = {
+        "Command": command,
+        "Containers": list(containers),
+        "Snapshot": list(saved),
+        "IsRolling": is_rolling,
+    }
     if not (command and containers and api.note_change(project, body)):
         yield
         return

@@ -15,10 +15,12 @@ from sampan.engine.findings import ProblemFinding
 from sampan.engine.updates.history import ProjectHistories
 from sampan.engine.updates.outcomes import name_in_history
 from sampan.lib.go import gotime
+from sampan.lib.labels import COMPOSE
 from sampan.lib.units import NANOS
 
 REST_S = 30
 _WHAT = "was broken off"
+_HOOK = f"{COMPOSE}hook"
 
 
 class HalfDone(Struct, frozen=True):
@@ -50,19 +52,15 @@ class BrokenOffChanges(ContainerVerb, kw_only=True):
 
     def _is_at_rest(self, containers: Sequence[Container]) -> bool:
         """Return whether no command is, or was just now, at work on these containers."""
-        replicas = ProjectReplicas(containers[0].project, containers)
+        if list_awaited_runs(containers):
+            return False
         since_ns = gotime.now_ns() - REST_S * NANOS
         for container in containers:
             if self.registry.list_counterparts(container.id) or self.claims.is_barred(container):
                 return False
-            if container.restart_count:  # a crash loop is nobody's work
-                continue
             state = container.state
-            is_starting = state.health is not None and state.health.status == HEALTH_STARTING
-            is_step = replicas.is_awaited(container) or not container.kind.is_updated  # or a hook
-            if state.running and (is_starting or is_step):
-                return False
-            if max(container.created_ns, state.started_ns, state.finished_ns) > since_ns:
+            last_ns = max(container.created_ns, state.started_ns, state.finished_ns)
+            if last_ns > since_ns and not container.restart_count:  # a crash loop is nobody's work
                 return False
         return True
 
@@ -76,7 +74,8 @@ class BrokenOffChanges(ContainerVerb, kw_only=True):
         migrations = self.histories.list_migrated(project, change)
         detail = (
             f"the migration {_join_services(migrations)} has run, so the old code of "
-            f"{_join_services(behind)} has migrated data; go on in the project's folder"
+            f"{_join_services(behind)} has migrated data; go back with `rollback --with-data`, "
+            "or go on in the project's folder"
         )
         command = "sampan compose up -d"
         problem = ProblemFinding(f"deploy of {project}", _WHAT, detail, command, behind)
@@ -90,6 +89,19 @@ class BrokenOffChanges(ContainerVerb, kw_only=True):
         subject = f"rollback of {down[0].project or down[0].name}"
         detail = f"it has left {_join_services(down)} stopped: run the same rollback again"
         return HalfDone(ProblemFinding(subject, _WHAT, detail, containers=down), since_ns)
+
+
+def list_awaited_runs(containers: Sequence[Container]) -> list[Container]:
+    """Return those of a project's containers for whose end or health a deploy may be waiting."""
+    replicas = ProjectReplicas(containers[0].project if containers else "", containers)
+    awaited = []
+    for container in containers:
+        health = container.state.health
+        is_starting = health is not None and health.status == HEALTH_STARTING
+        is_step = replicas.is_awaited(container) or _HOOK in container.given_labels
+        if container.state.running and not container.restart_count and (is_starting or is_step):
+            awaited.append(container)
+    return awaited
 
 
 def _join_services(containers: Iterable[Container]) -> str:

@@ -96,7 +96,7 @@ class ChangedData(ContainerVerb, kw_only=True):
 
     async def expire_snapshots(self) -> None:
         """Delete the snapshots whose time is up, unless an update or a problem needs them."""
-        needed = set()
+        needed = self.histories.list_last_snapshots()
         for half in self.registry.list_halves():
             of_change = half.part.snapshot.rpartition("-")[0]
             needed |= {half.part.snapshot, of_change}

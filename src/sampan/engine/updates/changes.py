@@ -41,12 +41,6 @@ def is_deploy(command: str) -> bool:
     return command not in {"", "rollback", AUTO_UPDATE}
 
 
-def list_noted(change: ProjectChange, containers: Sequence[Container]) -> list[str]:
-    """Return the ids of those of the containers that a change has noted."""
-    noted = {former.Id for former in change.Replaced}
-    return [container.id for container in containers if container.id in noted]
-
-
 def get_service(former: ReplacedContainer) -> str:
     return (former.Config.Labels or {}).get(SERVICE_LABEL, "")
 
@@ -78,7 +72,7 @@ def keep_last(changes: list[ProjectChange]) -> list[ProjectChange]:
 def is_retried(failed: ProjectChange, later: ProjectChange) -> bool:
     """Return whether a change repeated a failed one at once, on the data which that one left.
 
-    After a change that ran a migration and installed nothing, the next release is such a retry.
+    After a change that ran a migration and failed, the next release is such a retry.
     """
     tried = [former.Differences for former in later.Replaced]
     tried += [failure.Differences for failure in later.Failed]
@@ -86,7 +80,6 @@ def is_retried(failed: ProjectChange, later: ProjectChange) -> bool:
     awaited = set()
     for former in later.Replaced:
         awaited |= list_awaited(former.Config.Labels or {})
-    replaced = set(map(get_service, failed.Replaced))
-    has_only_migrated = bool(failed.Failed and replaced) and replaced <= awaited
+    has_migrated = bool(failed.Failed) and not awaited.isdisjoint(map(get_service, failed.Replaced))
     is_soon = later.Time - failed.Time < RETRY_S
-    return (is_same or has_only_migrated) and is_soon and not failed.DataReturned
+    return (is_same or has_migrated) and is_soon and not failed.DataReturned

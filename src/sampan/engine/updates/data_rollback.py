@@ -49,9 +49,12 @@ class DataRollback(ContainerVerb, kw_only=True):
         Raises NotFound for missing snapshots and Conflict for other users, before any change.
         """
         own = list(map(self.registry.get, asked.Changes))
+        self.check_no_update(project)
         members = [*own, *self.data.list_needed(own)]
         chosen = await self._choose_all(project, own, asked)
-        if not asked.Replaced:  # the command that a failure has printed needs no other before it
+        replicas = ProjectReplicas(project, self.registry.list())
+        # No service is replaced: the command that a problem has printed needs no other before it.
+        if all(replicas.is_awaited(going) for going in own if going.id in asked.Replaced):
             fellows = await self.claims.users.list_users(chosen, by_readers=True)
             members += [
                 fellow
@@ -82,6 +85,14 @@ class DataRollback(ContainerVerb, kw_only=True):
         names = {place.name: "" for place in await self.claims.users.list_written(members)}
         names |= {place.name: snapshot.name for place, snapshot in chosen.items()}
         return DataRollbackResult(Snapshots=names)
+
+    def check_no_update(self, project: str) -> None:
+        """Raise Conflict while an update runs, which would end with its version in place."""
+        for identifier in self.claims.users.list_updated():
+            container = self.registry.find(identifier)
+            if container and container.history_key == project:
+                name = container.known_name
+                raise Conflict(f"container {name} is being updated: try again afterwards")
 
     # --- which snapshots --------------------------------------------------------------------------
 
@@ -127,13 +138,14 @@ class DataRollback(ContainerVerb, kw_only=True):
         own = await self.claims.users.list_written([container])
         needed = await self.claims.users.list_written(self.data.list_needed([container]))
         is_named = bool(named)
+        migrated = await self._list_migrated(container)
         of_change = "|".join(re.escape(attempt.Snapshot) for attempt in attempts)
         chosen = {}
         for place in [*own, *needed]:
             stored = self.data.get_snapshots(place).stored
             # A migration service writes before the snapshot that is taken at the container's stop.
             # The snapshot of a dependency's own update has nothing to do with a printed command.
-            is_exact = is_named or (place in own and place in needed)
+            is_exact = is_named or place in migrated or (place in own and place in needed)
             pattern = of_change if is_exact else f"({of_change})(-.*)?"
             if place.name in named:
                 pattern = re.escape(named[place.name])
@@ -147,6 +159,12 @@ class DataRollback(ContainerVerb, kw_only=True):
         if not is_named and chosen.keys().isdisjoint(needed):
             await self._refuse_named_volumes(needed)
         return chosen
+
+    async def _list_migrated(self, container: Container) -> list[DataPlace]:
+        """Return the places that the migrations among a container's dependencies mount."""
+        replicas = ProjectReplicas(container.project, self.registry.list())
+        migrations = list(filter(replicas.is_awaited, self.data.list_needed([container])))
+        return await self.claims.users.list_written(migrations)
 
     async def _refuse_named_volumes(self, unsaved: Sequence[DataPlace]) -> None:
         """Raise NotFound if a place without a snapshot is a volume that somebody has named."""

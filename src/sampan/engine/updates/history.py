@@ -14,6 +14,7 @@ import asyncio
 from collections.abc import Collection, Sequence
 from contextlib import suppress
 from functools import partial
+from itertools import pairwise
 
 import msgspec
 from msgspec import field
@@ -34,7 +35,6 @@ from sampan.engine.updates.changes import (
     is_retried,
     keep_last,
     list_images,
-    list_noted,
     list_problems,
 )
 from sampan.engine.updates.data import UpdateData
@@ -189,6 +189,8 @@ class ProjectHistories(ContainerVerb, kw_only=True):
                 described.append(replace(former, Differences=describe(former, heir)))
             later |= {name_line(former): former for former in described}
             changes.insert(0, replace(change, Replaced=described))
+        for index, (earlier, change) in enumerate(pairwise(list(changes)), 1):
+            changes[index] = replace(change, IsRetry=is_retried(earlier, change))
         return changes
 
     async def _describe(self, container: Container) -> ReplacedContainer:
@@ -209,7 +211,7 @@ class ProjectHistories(ContainerVerb, kw_only=True):
         if not changes or changes[-1].Number != number:
             raise NotFound(f"project {project} has no change {number}")
         attempts = [changes.pop()]
-        while changes and is_retried(changes[-1], attempts[0]):
+        while attempts[0].IsRetry:
             attempts.insert(0, changes.pop())
         return attempts
 
@@ -217,6 +219,19 @@ class ProjectHistories(ContainerVerb, kw_only=True):
         """Return how the names of the snapshots begin for the change that replaces a container."""
         changes = self._changes.get(old.history_key, ())
         return (find_noted(changes, old.id) or begin_change(changes, "")).Snapshot
+
+    def list_last_snapshots(self) -> set[str]:
+        """Return the snapshots of each history's last change, and of its attempts, for a week."""
+        since_s = (gotime.now_ns() - KEPT_NS) // NANOS
+        names = set()
+        for changes in self._changes.values():
+            attempts = list(changes[-1:])
+            for earlier in reversed(changes[:-1]):
+                if not is_retried(earlier, attempts[-1]):
+                    break
+                attempts.append(earlier)
+            names |= {change.Snapshot for change in attempts if change.Time > since_s}
+        return names
 
     def map_images(self) -> dict[str, int]:
         """Map the images that a rollback may need to how many changes ago they were replaced."""
@@ -274,9 +289,9 @@ class ProjectHistories(ContainerVerb, kw_only=True):
         async with self._writing:
             named = list(map(self.registry.get, containers))
             half_done = self.find_half_done(project) if is_deploy(command) else None
-            if half_done and (left := list_noted(half_done, named)):
-                joining = left[0]
-                known = {former.Name for former in half_done.Replaced}
+            known = {former.Name for former in half_done.Replaced} if half_done else set()
+            if half_done and any(container.name in known for container in named):
+                joining = half_done.Replaced[0].Id
                 named = [container for container in named if container.name not in known]
                 snapshot = [container.id for container in named if container.id in snapshot]
             changes = keep_last(self._drop_spared(project, named, is_last_word=not containers))

@@ -21,6 +21,7 @@ from sampan.engine.containers.record import Container
 from sampan.engine.updates.data_rollback import DataRollback
 from sampan.engine.updates.forecast import forecast_update
 from sampan.engine.updates.replacer import ReplaceOptions, Replacer
+from sampan.engine.updates.rivals import RivalChanges
 from sampan.errors import Conflict
 from sampan.lib.structs import Collaborator
 from sampan.server import streams
@@ -43,6 +44,7 @@ PAUSE_S = 300.0
 class UpdateRouter(Collaborator, kw_only=True):
     replacer: Replacer
     rollback: DataRollback
+    rivals: RivalChanges
     _paused: dict[str, asyncio.Future[str]] = field(default_factory=dict)
 
     def routes(self) -> list[EngineRoute]:
@@ -78,10 +80,16 @@ class UpdateRouter(Collaborator, kw_only=True):
         containers = asked.Containers or ()
         if asked.Error:
             await histories.note_error(call.subject, asked.Error)
-        await histories.note_change(call.subject, asked.Command, containers, asked.Snapshot or ())
+            self.rivals.end(call.subject)
+        if asked.Command == "rollback":
+            self.rollback.check_no_update(call.subject)
+        async with self.rivals.beginning(call.subject, containers if asked.IsRolling else ()):
+            saved = asked.Snapshot or ()
+            await histories.note_change(call.subject, asked.Command, containers, saved)
         return call.empty()
 
     async def return_data(self, call: EngineCall, asked: DataRollbackRequest) -> object:
+        await self.rivals.check_none(call.subject, asked.Changes)
         return await self.rollback.roll_back(call.subject, asked)
 
     async def list_unsaved(self, call: EngineCall) -> dict[str, str]:

@@ -15,7 +15,9 @@ def make(result, snapshot=""):
 async def test_the_snapshots_of_an_open_problem_do_not_expire(shared):
     changed = [make(DataResult.CHANGED, "first"), make(DataResult.SET_BACK, "replaced")]
     failure = FailedUpdate(Service="web", Reason="", Data=changed, IsProblem=True)
-    histories = SimpleNamespace(list_troubled=lambda: {"site": [failure]}, data=AsyncMock())
+    histories = SimpleNamespace(
+        list_last_snapshots=set, list_troubled=lambda: {"site": [failure]}, data=AsyncMock()
+    )
     await ChangedData(**shared, histories=histories).expire_snapshots()
     histories.data.expire.assert_awaited_once_with(spared={"first"})
 
