@@ -156,11 +156,17 @@ class EngineRestorer:
         self._restore_jobs()
 
     def _create(self, container: ContainerDefinition) -> bool:
-        """Create the container unless it exists; return whether it has never run here."""
+        """Create the container unless it exists; return whether it waits for its first start.
+
+        One that Compose has created lacks its secrets and configs until Compose starts it.
+        """
         session, name = self._session, container.Name
         for found in session.export([name]).Containers:
             send(text=f"Kept container {name}: it exists")
-            return found.ImageId == container.ImageId and not found.StartedNs
+            has_files = {file.Path for file in container.Files} <= {
+                file.Path for file in found.Files
+            }
+            return found.ImageId == container.ImageId and has_files and not found.StartedNs
         for image in [container.ImageId, *(mount.ImageId for mount in container.Mounts)]:
             session.ensure_image(self._index, image, tagged=True)
         session.create(EngineDefinitions(Containers=[self._note_former_ids(container)]))

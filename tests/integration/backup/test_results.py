@@ -47,6 +47,17 @@ def test_the_restore_test_names_a_swarm_s_service_that_it_cannot_start(engine):
     assert "passed the test; not tested: service shop_db" in engine.sampan("backup", "test").stdout
 
 
+def test_a_restore_starts_no_container_that_still_lacks_its_configs(engine, tmp_path):
+    service = {"image": BUSYBOX, "command": "sleep 600", "stop_signal": "KILL", "configs": ["c"]}
+    compose = write_project(tmp_path, {"web": service}, configs={"c": {"content": "inline"}})
+    engine.sampan(*compose, "up", "-d")
+    engine.sampan("backup")
+    engine.sampan(*compose, "down")
+    engine.sampan(*compose, "create")
+    engine.sampan("restore")
+    assert engine.read_state("p-web-1")["Status"] == "created"
+
+
 def test_a_backup_s_content_names_the_projects(engine, tmp_path):
     service = {"image": BUSYBOX, "volumes": ["./data:/d"]}
     (tmp_path / "data").mkdir()
