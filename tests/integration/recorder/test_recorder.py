@@ -3,6 +3,7 @@
 import json
 import os
 import random
+import re
 import signal
 import time
 
@@ -139,7 +140,9 @@ def test_a_visitors_text_stays_text_and_goes_with_the_trash(night, engine):
         probed = (*nights.PROBED, "--health-cmd", f"{script}; false")
         secret = f"-eSECRET={secrets[name]}"
         night.run(name, f"{script}; {nights.IDLE}", secret, *probed, *flags)
-    eventually(lambda: "(2 alerts wait)" in engine.sampan("status", check=False).stdout)
+    eventually(lambda: secrets.keys() <= read_problems(engine).keys())
+    waiting = re.compile(r"\([2-9] alerts wait\)")  # the ends of earlier problems may wait too
+    eventually(lambda: waiting.search(engine.sampan("status", check=False).stdout))
     assert secrets["visited"] in night.why("visited")
     assert secrets["discreet"].encode() not in read_files(engine)
 
