@@ -270,7 +270,7 @@ def _tell_note(container: Container, event: EngineEvent) -> _Told | None:
         new = ImageVersion(given.get("image", old.name), given.get("image_id", ""))
         change = "" if new.name == old.name and not new.id else f" {name_change(old, new)}"
         state = "the service was left down" if given.get("down") else "the old version stayed"
-        data = f"; data: {clean(given['data'])}" if given.get("data") else ""
+        data = f"; the data at that time: {clean(given['data'])}" if given.get("data") else ""
         detail = f": {clean(given['reason'])}; {state}{data}"
         return facts.UPDATE_FAILED, f"failed to update{change}", detail
     if event.action != "health" or container.succession or container.state.manually_stopped:
