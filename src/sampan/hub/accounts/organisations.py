@@ -24,6 +24,7 @@ from sampan.hub.accounts.ownership import (
 from sampan.hub.accounts.permissions import OrgRole, TokenScope
 from sampan.hub.accounts.schema import (
     accounts,
+    collaborators,
     organisation_members,
     organisations,
     team_members,
@@ -32,7 +33,7 @@ from sampan.hub.accounts.schema import (
 from sampan.hub.accounts.users import Account, Principal, list_by_ids
 from sampan.hub.audit.entries import note
 from sampan.hub.db.rows import find_record, get_namespace_name, list_records, make_record
-from sampan.hub.db.schema import ORGANISATION, namespaces
+from sampan.hub.db.schema import ORGANISATION, namespaces, repositories
 
 
 class Organisation(Struct, frozen=True):
@@ -261,7 +262,7 @@ def set_member(
 
 
 def remove_member(connection: Connection, organisation: Organisation, account: Account) -> None:
-    """Raises MemberNotFound, LastOwner."""
+    """Take all roles of a member in the organisation away. Raises MemberNotFound, LastOwner."""
     if find_role(connection, organisation.id, account.id) is None:
         raise MemberNotFound(account.name, organisation.name)
     _keep_an_owner(connection, organisation, account)
@@ -270,6 +271,12 @@ def remove_member(connection: Connection, organisation: Organisation, account: A
     connection.execute(
         delete(team_members).where(
             team_members.c.account_id == account.id, team_members.c.team_id.in_(own_teams)
+        )
+    )
+    owned = select(repositories.c.id).filter_by(namespace_id=organisation.id)
+    connection.execute(
+        delete(collaborators).where(
+            collaborators.c.account_id == account.id, collaborators.c.repository_id.in_(owned)
         )
     )
     connection.execute(

@@ -174,8 +174,10 @@ def _advise(request: web.Request, name: str, subject: str) -> str:
     """Return a hint for a refused push: most people forgot their account in the image's name."""
     if not subject:
         return ""
+    if "/" in name:
+        return f"requested access to the resource is denied: this login may not push to {name}"
     host = "".join(each for each in request.host if each.isalnum() or each in ".:-[]")
-    mine = f"{host}/{subject}/{name.rpartition('/')[2]}"
+    mine = f"{host}/{subject}/{name}"
     return f"requested access to the resource is denied: images of your own are called {mine}"
 
 

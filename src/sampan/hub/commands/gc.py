@@ -7,6 +7,7 @@ from sampan.hub.commands import accounts
 from sampan.hub.config import add_storage_flags, build, make_parser
 from sampan.hub.db.engine import HubDatabase
 from sampan.hub.resources import make_collector, open_storage
+from sampan.hub.tidying import tidier
 from sampan.lib import log as logs
 
 
@@ -34,3 +35,6 @@ def _collect(given: argparse.Namespace, database: HubDatabase) -> None:
         f"{word}: {found.blobs} blobs ({found.size_bytes} bytes), {found.manifests} manifests, "
         f"{found.links} links, {found.uploads} uploads\n"
     )
+    if due := sum(map(len, database.read_now(tidier.list_going, "").values())):
+        advice = "`sampan hub rules apply` does"
+        sys.stderr.write(f"tags that no rule keeps: {due}; this command removes none ({advice})\n")

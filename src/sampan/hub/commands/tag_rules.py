@@ -101,7 +101,7 @@ def _set_retention(given: argparse.Namespace, database: HubDatabase) -> None:
             raise NamespaceNotFound(given.path)
 
     database.write_now(work)
-    going = database.read_now(_preview, given.path)
+    going = database.read_now(tidier.list_going, given.path)
     if number := sum(map(len, going.values())):
         advice = "`sampan hub rules apply --dry-run` lists them"
         sys.stderr.write(f"tags that the next garbage collection removes: {number} ({advice})\n")
@@ -127,21 +127,9 @@ def _set_immutable(given: argparse.Namespace, database: HubDatabase) -> None:
 def _apply(given: argparse.Namespace, database: HubDatabase) -> None:
     """Remove and print the tags that no retention rule keeps; --dry-run only prints them."""
     if given.dry_run:
-        found = database.read_now(_preview, given.path)
+        found = database.read_now(tidier.list_going, given.path)
     else:
         found = tidier.Tidier(database, build(given).plan).apply(given.path)
     for path, names in found.items():
         for name in names:
             sys.stdout.write(f"{path}:{name}\n")
-
-
-def _preview(connection: Connection, path: str) -> dict[str, list[str]]:
-    """Return, by repository, the tags under `path` that retention rules would remove."""
-    return {
-        each.path: [
-            decision.tag.name
-            for decision in tidier.preview(connection, each.id, each.rule)
-            if not decision.kept_by
-        ]
-        for each in tidier.find_ruled(connection, path)
-    }

@@ -5,9 +5,11 @@ Every function runs inside the caller's transaction.
 
 import time
 
+from msgspec.structs import replace
 from sqlalchemy import Connection, delete, insert, select, update
 
 from sampan.errors import AlreadyExists, NotFound
+from sampan.hub.accounts import limits
 from sampan.hub.accounts.names import check_repository
 from sampan.hub.accounts.permissions import Right, decide
 from sampan.hub.accounts.quota_settings import DefaultQuotas, check_private, check_storage
@@ -17,7 +19,7 @@ from sampan.hub.accounts.repository_access import (
     read_standing,
     require_right,
 )
-from sampan.hub.accounts.schema import collaborators, team_roles
+from sampan.hub.accounts.schema import access_tokens, collaborators, organisation_tokens, team_roles
 from sampan.hub.accounts.users import Principal
 from sampan.hub.audit.entries import note
 from sampan.hub.automation import handover
@@ -44,7 +46,19 @@ def rename(
     require_right(connection, caller, namespace, name, Right.DELETE)
     check_name_is_free(connection, caller, found.namespace, to)
     note(connection, "repo.rename", found.path, to=to)
+    _extend_limits(connection, found.path, f"{found.namespace}/{to}")
     return _move(connection, caller, found, found.namespace, to)
+
+
+def _extend_limits(connection: Connection, old_path: str, new_path: str) -> None:
+    """Give the tokens that name a repository the same scope under its new name."""
+    for table in (access_tokens, organisation_tokens):
+        naming = table.c.limits.contains(f'"{old_path}"', autoescape=True)
+        for row in connection.execute(select(table.c.id, table.c.limits).where(naming)).all():
+            given = limits.load(row.limits)
+            added = [replace(limit, path=new_path) for limit in given if limit.path == old_path]
+            stored = limits.store(list(dict.fromkeys([*given, *added])))
+            connection.execute(update(table).filter_by(id=row.id).values(limits=stored))
 
 
 def transfer(

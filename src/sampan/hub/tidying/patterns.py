@@ -95,7 +95,7 @@ def check_pattern(text: str) -> None:
         raise BadTagPattern(text, "has control characters")
     strange = None if is_expression(text) else _STRANGE.search(_SYNTAX.sub("", text))
     if strange:
-        hint = "a pattern for each, with blanks between" if strange[0] in ",;" else ""
+        hint = "give each its own pattern, or flag" if strange[0] in ",;" else ""
         raise BadTagPattern(text, f"fits nothing: tags have no {strange[0]!r}", hint=hint)
     _compile(text)
     if is_expression(text) or not is_shell(text):

@@ -91,6 +91,18 @@ def preview_namespace(
     return {f"{name}/{row.name}": preview(connection, row.id, rule) for row in found}
 
 
+def list_going(connection: Connection, path: str) -> dict[str, list[str]]:
+    """Return, by repository, the tags under `path` that retention rules would remove."""
+    return {
+        each.path: [
+            decision.tag.name
+            for decision in preview(connection, each.id, each.rule)
+            if not decision.kept_by
+        ]
+        for each in find_ruled(connection, path)
+    }
+
+
 class Tidier:
     """Removes tags by rule. Blocks."""
 

@@ -77,6 +77,13 @@ def test_a_command_makes_a_closed_database(hub, tmp_path):
     assert modes == {"hub.db": 0o600}
 
 
+def test_gc_says_that_it_leaves_retention_alone(hub, harbour):
+    for tag in "12":
+        harbour.push("alice/ruled", tag, who="alice")
+    hub("rules", "retention", "--newest=1", "alice/ruled", root=harbour.root)
+    assert "tags that no rule keeps: 1; this command" in hub("gc", root=harbour.root)[2]
+
+
 def test_gc_and_bad_command_lines(hub, harbour):
     harbour.push("alice/gc", "1", who="alice")
     assert hub("gc", "--dry-run", root=harbour.root)[1].startswith("would remove: 0 blobs")

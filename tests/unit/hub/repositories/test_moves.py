@@ -3,6 +3,7 @@
 import pytest
 
 from sampan.hub.accounts import organisations, quota_settings
+from sampan.hub.accounts.permissions import Role
 from unit.hub.whole import Tool, Visitor, WholeHub
 
 
@@ -23,6 +24,27 @@ def test_by_the_api_and_docker_goes_on_with_either_name(harbour, bob):
     names = [each["name"] for each in bob.get("/v2/repositories/bob").json["results"]]
     assert (names.count("before"), names.count("after")) == (0, 1)
     assert Tool(harbour, "eve").get(_path("before")).status == 404, "still private"
+
+
+def test_a_token_for_one_repository_follows_its_name(harbour, bob):
+    for name in ("shop", "other"):
+        harbour.push(f"bob/{name}", "1", who="bob")
+        bob.patch(f"{_path(name)}/privacy", is_private=True)
+    token = bob.make_token("repo:read", repositories=["bob/shop"]).json["token"]
+    assert bob.patch(_path("shop"), name="store").status == 200
+    for name, status in (("shop", 200), ("store", 200), ("other", 404)):
+        assert harbour.knock("bob", token, f"/v2/bob/{name}/manifests/1").status == status
+
+
+def test_a_member_who_is_removed_keeps_no_role_as_a_collaborator(harbour):
+    crew = harbour.organise("leavers", "alice", eve="member")
+    for path in ("leavers/secret", "alice/own"):
+        harbour.push(path, "1", who="alice")
+        Tool(harbour, "alice").patch(f"/v2/repositories/{path}/privacy", is_private=True)
+        harbour.share(path, "eve", Role.WRITE)
+    harbour.write(organisations.remove_member, crew, harbour.account("eve"))
+    assert harbour.knock("eve", path="/v2/leavers/secret/manifests/1").status == 404
+    assert harbour.knock("eve", path="/v2/alice/own/manifests/1").status == 200
 
 
 def test_a_new_repository_takes_the_old_name(harbour, bob):

@@ -46,7 +46,7 @@ def test_hostile_ones_end(text):
 @pytest.mark.parametrize(
     ("text", "reason"),
     [
-        ("latest,dev", "a pattern for each"),
+        ("latest,dev", "its own pattern"),
         ("crew/app", "tags have no '/'"),
         ("app:v*", "tags have no ':'"),
         ("-rc*", r"did you mean \*-rc\*"),
