@@ -136,6 +136,7 @@ class BackupIndex(Struct, kw_only=True):
     images: dict[str, str] = {}
     tags: dict[str, list[str]] = {}
     job_images: dict[str, str] = {}  # ids by name
+    task_images: list[str] = []  # ids
     dumps: dict[str, str] = {}
     dump_sizes: dict[str, int] = {}
     aliases: dict[str, str] = {}

@@ -57,6 +57,7 @@ def select_project(index: BackupIndex, project: str) -> None:
         others = sorted({own[PROJECT] for own in labels if own.get(PROJECT)})
         hint = f"it has {', '.join(others)}" if others else ""
         raise NotFound(f"the backup has no project {project}", hint=hint)
+    index.task_images = []
     index.definitions = replace(
         found,
         Containers=containers,
@@ -145,6 +146,9 @@ class EngineRestorer:
                     make_parents(self._index.parents, name, any_other=False)
         with session.attempt("the files of domains"):
             server.adopt_site_files(self._index, self._engine.server.domains_folder)
+        for image in self._index.task_images:
+            with session.attempt(f"image {image}"):
+                session.ensure_image(self._index, image, tagged=True)
         due = []
         for one in order_to_create(wanted.Containers):
             with session.attempt(f"container {one.Name}"):

@@ -12,14 +12,14 @@ from pathlib import Path
 from sampan.backup.model import BackupIndex, SavedTree
 from sampan.backup.output import send
 from sampan.backup.scanning import Note, rescan
-from sampan.client.api import Client
+from sampan.client.api import Client, encode_filters
 from sampan.client.errors import EngineError
 from sampan.engine.backups.model import ENGINE_FILES
 from sampan.engine.backups.project_files import is_site_file
 from sampan.engine.backups.sources import EngineData
 from sampan.engine.definitions.model import ContainerDefinition
 from sampan.errors import Conflict
-from sampan.lib.labels import read_labels
+from sampan.lib.labels import BACKUP, TASK_LABEL, read_labels
 
 CONFIG_COPY = "backup/daemon.json"
 SWARM_COPY = "backup/swarm/"
@@ -39,6 +39,22 @@ def plan_engine_files(engine: EngineData, note: Note | None = None) -> list[Save
         trees.append(SavedTree(path=resolved, stored=resolved, engine_file=name))
         rescan(trees[-1], note=note)
     return [tree for tree in trees if tree.entries]
+
+
+def renew_swarm_snapshot(client: Client) -> None:
+    """Have a manager take a snapshot of the swarm's state now; warn if the last one must do."""
+    if (client.get("/info").get("Swarm") or {}).get("ControlAvailable"):
+        try:
+            client.post("/sampan/swarm/snapshot")
+        except EngineError as error:
+            send(warning=f"Warning: the swarm's state is saved as of earlier: {error.detail}")
+
+
+def list_task_images(client: Client) -> dict[str, str]:
+    """Return by id the names of the images that this node's tasks run."""
+    tasks = client.get("/containers/json", encode_filters({"label": [TASK_LABEL]}))
+    saved = [task for task in tasks if read_labels(task["Labels"]).get(BACKUP) != "false"]
+    return {task["ImageID"]: task["Image"] for task in saved}
 
 
 def take_trees(index: BackupIndex, place: str) -> list[SavedTree]:

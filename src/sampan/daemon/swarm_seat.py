@@ -141,6 +141,9 @@ class SwarmSeat:
     async def unlock(self, key: str) -> None:
         await (await self.take()).api.unlock(key)
 
+    async def take_snapshot(self) -> None:
+        await (await self.take()).api.take_snapshot()
+
     async def send(self, name: str, node: str) -> str:
         """Copy a volume to another node, and return that node's name."""
         return await (await self.take()).moving.send(name, node)

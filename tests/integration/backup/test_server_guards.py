@@ -6,7 +6,6 @@ from integration.backup.scenes import make_repository, write_files
 from integration.engine.scenes import list_states, refuse
 from integration.harness import eventually
 from integration.internet.servers import Server
-from support.turns import has_turn
 
 pytestmark = pytest.mark.timeout(600)
 
@@ -34,29 +33,29 @@ def test_a_restore_waits_for_a_guarding_setting_and_for_a_site_s_file(tmp_path):
 
 
 def test_a_manager_s_swarm_comes_back_only_on_request(tmp_path):
-    is_real = has_turn(0, range(4), "swarm's snapshot")  # the first one takes a minute
     source = make_repository(tmp_path)
     with Server().running() as server:
         init = ("swarm", "init", "--advertise-addr", server.visitor.router)
         server.docker(*init)
+        server.docker("tag", "busybox", "never-pushed")
+        server.docker("service", "create", "-d", "--init", "never-pushed", "sleep", "600")
+        eventually(lambda: server.call("GET", "/containers/json"))
         server.docker("secret", "create", "word", "-", stdin="hush")
         if not list((server.home / "data/swarm").glob("backups/*.snap")):
             assert "has no snapshot" in server.sampan("backup", "--dry-run").stderr
-        if not is_real:
-            write_files(server.home, {"data/swarm/backups/1.snap": "store"})
-        folder = server.home / "data/swarm/backups"
-        saved = eventually(lambda: max(folder.glob("[0-9]*.snap"), default=None), 200)
         server.sampan("backup", "--to", *source)
+        saved = max((server.home / "data/swarm/backups").glob("[0-9]*.snap"))
         assert "is in a swarm" in refuse(server.sampan, "restore", "--swarm")
         server.docker("swarm", "leave", "--force")
 
+        server.docker("rmi", "never-pushed")
         assert "restore --swarm" in server.sampan("restore").stdout
+        server.docker("image", "inspect", "never-pushed")
         assert not (server.home / "data/swarm/state.json").exists()
         server.sampan("restore", "--swarm")
         restored = {path.name for path in (server.home / "data/swarm").rglob("*")}
         assert restored >= {"state.json", "keyring", saved.name}
-        if is_real:
-            server.restart()
-            server.docker(*init, "--force-new-cluster", timeout=200)
-            assert eventually(lambda: "word" in server.docker("secret", "ls", check=False).stdout)
-            server.docker("swarm", "leave", "--force")
+        server.restart()
+        server.docker(*init, "--force-new-cluster", timeout=200)
+        assert eventually(lambda: "word" in server.docker("secret", "ls", check=False).stdout)
+        server.docker("swarm", "leave", "--force")

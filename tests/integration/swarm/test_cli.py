@@ -66,6 +66,13 @@ def test_a_service_from_its_creation_to_its_rollback(swarm, service):
     assert swarm.docker("service", "inspect", "-f", env, "web").stdout == "null 2\n"
 
 
+def test_an_update_that_is_rolled_back_ends_with_status_1(swarm, service):
+    service("web", "--update-failure-action", "rollback", *MONITORS, *SLEEP)
+    failed = swarm.sampan("service", "update", "--entrypoint", "nosuch", "web", check=False)
+    assert (failed.returncode, "was rolled back" in failed.stderr) == (1, True)
+    swarm.sampan("service", "update", "--label-add", "a=b", "web")
+
+
 @pytest.mark.guard
 def test_a_port_thats_taken_is_refused_with_its_owner(swarm, service):
     service("first", "-d", "-p", "48091:80", *SLEEP)

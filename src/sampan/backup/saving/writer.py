@@ -24,6 +24,7 @@ from sampan.backup.saving.changes import FirstScan
 from sampan.backup.saving.losses import KnownPlaces
 from sampan.backup.saving.pausing import WriterPause, pause_writers
 from sampan.backup.saving.reading import TreeReader, hash_text
+from sampan.backup.server import list_task_images, renew_swarm_snapshot
 from sampan.backup.session import INDEX, BackupSession, locate_data
 from sampan.engine.backups.model import JobOutcome
 from sampan.engine.backups.sources import DataUser, explain_dropped, explain_emptied, list_sources
@@ -52,6 +53,8 @@ class BackupWriter:
             for container in self._definitions.Containers
             if read_labels(container.Request.Labels).get(BACKUP) != "false"
         }
+        renew_swarm_snapshot(session.client)
+        self._task_images = list_task_images(session.client)
         engine = locate_data(session.client)
         self._sources = list_sources(engine, session.settings)
         self._places = KnownPlaces(session.work.parent, engine, self._sources, settled)
@@ -125,10 +128,12 @@ class BackupWriter:
             session.problems[f"the dump of {name}"] = "it is empty"
 
     def _list_images(self) -> dict[str, str]:
-        """Return the names of the images that containers and jobs need, by id."""
+        """Return the names of the images that containers, jobs and tasks need, by id."""
         named = [job.request.Image for job in self._definitions.Jobs if job.request.Image]
         found = {name: one.Id for name in named if (one := self._session.find_image(name))}
         self._index.job_images, images = found, {image: name for name, image in found.items()}
+        self._index.task_images = list(self._task_images)
+        images |= self._task_images
         for container in self._containers.values():
             for mount in container.Mounts:
                 if mount.ImageId:

@@ -44,6 +44,7 @@ from sampan.swarm.volume_moves import map_moving_volumes
 from sampan.swarm.volume_places import REMOVE, VolumeBusy, VolumePlace, VolumeQuestion
 from sampan.volumes.copies import Copies
 from sampan.volumes.model import NoSuchVolume
+from sampan.volumes.snapshots import VolumeSnapshots
 from sampan.volumes.store import VolumeStore
 
 log = logging.getLogger(__name__)
@@ -299,9 +300,13 @@ class MovingVolumes(Collaborator):
                 log.info(fields("volume.stays", volume=name, why=error))
 
     def _discard(self, name: str, what: str) -> None:
-        """Remove a volume that has left this node, or rename it aside, as `what` says."""
-        if self.volumes.find(name) is not None:
-            if what == REMOVE:
+        """Remove a volume that has left this node, or rename it aside, as `what` says.
+
+        Its owner's snapshots don't travel, so a volume that has some stays.
+        """
+        if (volume := self.volumes.find(name)) is not None:
+            snapshots = VolumeSnapshots(volume).list_all()
+            if what == REMOVE and not any(snapshot.is_users for snapshot in snapshots):
                 self.volumes.remove(name)
             else:
                 aside = f"{name}.left-{gotime.now_ns() // 1_000_000_000}"

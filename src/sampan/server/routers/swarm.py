@@ -22,6 +22,7 @@ class Swarm(Protocol):
     async def join(self, request: JoinRequest) -> None: ...
     async def leave(self, *, force: bool) -> None: ...
     async def unlock(self, key: str) -> None: ...
+    async def take_snapshot(self) -> None: ...
 
 
 def make_swarm_routes(swarm: Swarm) -> list[EngineRoute]:
@@ -50,6 +51,7 @@ def make_swarm_routes(swarm: Swarm) -> list[EngineRoute]:
         answer("POST /swarm/update", with_body(SwarmSpec, update)),
         answer("GET /swarm/unlockkey", lambda _: swarm.control.cluster.unlock_key()),
         answer("POST /swarm/unlock", with_body(UnlockKey, lambda _, k: swarm.unlock(k.UnlockKey))),
+        answer("POST /sampan/swarm/snapshot", lambda _: swarm.take_snapshot(), 204),
         answer("GET /nodes", lambda call: swarm.control.nodes.list(call.filters())),
         answer("GET /nodes/{id}", lambda call: swarm.control.nodes.inspect(call.subject)),
         answer("POST /nodes/{id}/update", with_body(NodeSpec, update_node)),

@@ -84,3 +84,6 @@ class SwarmApi(Collaborator):
 
     async def unlock(self, key: str) -> None:
         await self.node.unlock(key)
+
+    async def take_snapshot(self) -> None:
+        await self.node.take_snapshot()

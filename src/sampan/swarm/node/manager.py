@@ -83,6 +83,7 @@ class ManagerRole:
     ) -> None:
         self.ready = asyncio.Event()
         self.store: EtcdStore | None = None
+        self.backups: Backups | None = None  # of its own etcd only
         self.process = EtcdProcess(make_member_settings(identity))
         self._identity = identity
         self._credentials = credentials
@@ -307,8 +308,8 @@ class ManagerRole:
             silence = SilentPeers(
                 own_port, self._members.list, self._workers, lambda: self.is_alone
             )
-            backups = Backups(self._etcd, identity.files.backups, self._workers)
-            crew.start([silence, backups])
+            self.backups = Backups(self._etcd, identity.files.backups, self._workers)
+            crew.start([silence, self.backups])
         stack.push_async_callback(server.close)
         await server.listen(listener)
 

@@ -210,6 +210,12 @@ class SwarmNode:
     def cluster(self) -> Cluster:
         return get_cluster(self.store())
 
+    async def take_snapshot(self) -> None:
+        """Take a snapshot of the store now, if this manager has an etcd of its own."""
+        manager = self._member.manager if self._member else None
+        if manager and manager.backups:
+            await manager.backups.take()
+
     def store(self) -> Store:
         """Return the store. Raises Unavailable, with the reason, unless this is a working
         manager.

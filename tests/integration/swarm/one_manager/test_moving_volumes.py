@@ -60,6 +60,7 @@ def test_a_volume_that_was_there_goes_along_and_strangers_stay(journal, swarm):
     manager, first, second = swarm.nodes
     for node, content in ((first, "old"), (manager, "stranger")):
         node.docker("run", "--rm", "-v", "kept:/v", BUSYBOX, "sh", "-c", f"echo {content} > /v/x")
+    first.sampan("volume", "snapshot", "kept", "before-upgrade")
     mount = "type=volume,source=kept,target=/data"
     pinned = ("--constraint-rm", f"node.hostname=={first.name}")
     swarm.create(manager, "kept", "--constraint", pinned[1], "--mount", mount, *SLEEP)
@@ -71,6 +72,8 @@ def test_a_volume_that_was_there_goes_along_and_strangers_stay(journal, swarm):
     assert second.docker("exec", container, "cat", "/data/x").stdout == "old\n"
     mounted = ("run", "--rm", "-v", "kept:/data", BUSYBOX, "cat", "/data/x")
     assert manager.docker(*mounted).stdout == "stranger\n"
+    (aside,) = until(lambda: [*(first.data_root / "volumes").glob("kept.left-*")])
+    assert "before-upgrade" in first.sampan("volume", "snapshot", "--list", aside.name).stdout
     manager.docker("service", "rm", "kept")
 
 

@@ -125,13 +125,20 @@ def _is_wanted(task: Document) -> bool:
     return task.get("DesiredState") not in {"shutdown", "remove"}
 
 
-def wait_until_converged(context: Context, service_id: str, *, quiet: bool = False) -> None:
-    """Show the progress until the service has converged. Raises Exit if its update is paused."""
+def wait_until_converged(
+    context: Context, service_id: str, *, quiet: bool = False, is_update: bool = False
+) -> None:
+    """Show the progress until the service has converged.
+
+    Raises Exit if its update is paused, or if the caller's own update was rolled back.
+    """
     display = Display(None if quiet else sys.stdout)
     watch = _Watch(context, service_id, display)
     try:
         while not watch.look():
             time.sleep(PAUSE_S)
+        if is_update and watch.is_rolled_back:
+            raise Exit(1, f"the update of service {service_id} failed, and was rolled back")
     except KeyboardInterrupt:
         if not quiet and not watch.has_converged:
             context.out(
@@ -147,6 +154,7 @@ class _Watch:
         self._display = display
         self._since: float | None = None
         self._epilogue = ""
+        self.is_rolled_back = False
 
     @property
     def has_converged(self) -> bool:
@@ -191,6 +199,7 @@ class _Watch:
     def _check_update(self, status: Document) -> None:
         """Show or note a rollback's message. Raises Exit if the update or rollback is paused."""
         state, message = status.get("State", ""), status.get("Message", "")
+        self.is_rolled_back = state.startswith("rollback")
         if state == "paused":
             raise Exit(1, f"service update paused: {message}")
         if state == "rollback_paused":

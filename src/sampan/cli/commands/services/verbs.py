@@ -47,13 +47,13 @@ def post_update(
     post_spec(context, target, service["Spec"], headers, version, *query)
 
 
-def wait_for(context: Context, flags: Flags, service_id: str) -> None:
+def wait_for(context: Context, flags: Flags, service_id: str, *, is_update: bool = False) -> None:
     """Show the progress until the service has converged, unless `--detach` is on."""
     if flags.on("detach"):
         return
     from sampan.cli.commands.services.convergence import wait_until_converged
 
-    wait_until_converged(context, service_id, quiet=flags.on("quiet"))
+    wait_until_converged(context, service_id, quiet=flags.on("quiet"), is_update=is_update)
 
 
 def run_service_create(context: Context, flags: Flags, words: list[str]) -> None:
@@ -88,7 +88,7 @@ def run_service_update(context: Context, flags: Flags, words: list[str]) -> None
     post_update(context, service, headers, *([] if headers else [KEPT_LOGIN]))
     context.err(note)
     context.say(words[0])
-    wait_for(context, flags, service["ID"])
+    wait_for(context, flags, service["ID"], is_update=True)
 
 
 def run_service_rollback(context: Context, flags: Flags, words: list[str]) -> None:

@@ -61,7 +61,7 @@ def run_stack_deploy(context: Context, flags: Flags, words: list[str]) -> int:
         from sampan.cli.commands.services.convergence import wait_until_converged
 
         for identifier in changed:
-            wait_until_converged(context, identifier, quiet=flags.on("quiet"))
+            wait_until_converged(context, identifier, quiet=flags.on("quiet"), is_update=True)
     return 0
 
 
