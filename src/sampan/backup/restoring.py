@@ -167,9 +167,8 @@ class EngineRestorer:
         session, name = self._session, container.Name
         for found in session.export([name]).Containers:
             send(text=f"Kept container {name}: it exists")
-            has_files = {file.Path for file in container.Files} <= {
-                file.Path for file in found.Files
-            }
+            present = {file.Path for file in found.Files}
+            has_files = all(file.Path in present for file in container.Files)
             return found.ImageId == container.ImageId and has_files and not found.StartedNs
         for image in [container.ImageId, *(mount.ImageId for mount in container.Mounts)]:
             session.ensure_image(self._index, image, tagged=True)

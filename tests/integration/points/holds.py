@@ -18,6 +18,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from integration.forks import SAMPAN
+from integration.harness import Engine
 from sampan.lib.concurrency.points import StoppingPoint
 from support.programs import write_script
 
@@ -55,3 +56,13 @@ class StoppingPoints:
             yield hold
         finally:
             hold.end()
+
+
+@contextmanager
+def running_with_points() -> Iterator[tuple[Engine, StoppingPoints]]:
+    """Start an engine whose points hold."""
+    engine = Engine()
+    points = StoppingPoints(engine.home)
+    engine.program = points.program
+    with engine.running():
+        yield engine, points

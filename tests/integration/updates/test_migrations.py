@@ -4,8 +4,8 @@ import signal
 
 import pytest
 
-from integration.harness import Engine, eventually
-from integration.points.holds import StoppingPoints
+from integration.harness import eventually
+from integration.points.holds import running_with_points
 from integration.updates.test_data import Writer
 from integration.updates.test_other_writers import list_problems, run_printed_command
 from sampan.lib.concurrency.points import StoppingPoint
@@ -28,11 +28,8 @@ FIRST = ["begin1", "end1"]
 
 @pytest.fixture(scope="module")
 def holding():
-    engine = Engine()
-    points = StoppingPoints(engine.home)
-    engine.program = points.program
-    with engine.running():
-        yield engine, points
+    with running_with_points() as running:
+        yield running
 
 
 @pytest.fixture

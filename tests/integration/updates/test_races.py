@@ -5,8 +5,8 @@ from contextlib import closing, contextmanager
 
 import pytest
 
-from integration.harness import BUSYBOX, Engine, eventually
-from integration.points.holds import StoppingPoints
+from integration.harness import BUSYBOX, eventually
+from integration.points.holds import running_with_points
 from sampan.lib.concurrency.points import StoppingPoint
 from sampan.wire.replacement import AUTO_UPDATE
 
@@ -23,11 +23,8 @@ START = "/containers/idle/start"
 
 @pytest.fixture(scope="module")
 def holding():
-    engine = Engine()
-    points = StoppingPoints(engine.home)
-    engine.program = points.program
-    with engine.running():
-        yield engine, points
+    with running_with_points() as running:
+        yield running
 
 
 @pytest.fixture
