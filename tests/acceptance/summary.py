@@ -24,7 +24,7 @@ class Summary:
 
     def __init__(self) -> None:
         self._tests: dict[tuple[str, str], set[str]] = defaultdict(set)
-        self._stories: dict[str, object] = {}  # of all tests; those of one go on from one another
+        self._collected: set[str] = set()
         self._passed: set[str] = set()
         self._failed: set[str] = set()
 
@@ -35,22 +35,13 @@ class Summary:
             cli = item.callspec.params.get("cli") if hasattr(item, "callspec") else None
             for name, client in product(rows, [cli] if cli else CLIENTS):
                 self._tests[name, client].add(item.nodeid)
-            self._stories[item.nodeid] = (item.path, cli) if rows and cli else None
+            self._collected.add(item.nodeid)
 
     def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
         if report.failed:
             self._failed.add(report.nodeid)
         elif report.when == "call" and report.passed:
             self._passed.add(report.nodeid)
-
-    @pytest.hookimpl(tryfirst=True)
-    def pytest_sessionfinish(self, session: pytest.Session) -> None:
-        """A story with a test that failed is told again from its beginning by --last-failed."""
-        plugin = session.config.pluginmanager.get_plugin("lfplugin")
-        again = {self._stories.get(name) for name in self._failed} - {None}
-        for name, story in self._stories.items():
-            if plugin and story in again:
-                plugin.lastfailed[name] = True
 
     def pytest_terminal_summary(self, terminalreporter: pytest.TerminalReporter) -> None:
         counted, lines = terminalreporter.config.option.collectonly, []
@@ -67,14 +58,14 @@ class Summary:
         for proof in STANDS_FOR.get(row, ()):
             tests |= self._tests[proof, client] or self._named(proof)
         if counted:
-            return str(len(tests)) if tests and tests <= self._stories.keys() else "missing"
+            return str(len(tests)) if tests and tests <= self._collected else "missing"
         if tests & self._failed:
             return "FAIL"
         return "pass" if tests and tests <= self._passed else "missing"
 
     def _named(self, test: str) -> set[str]:
         """Node ids of a test, with whatever parameters; its own name where it isn't there."""
-        return {each for each in self._stories if each.partition("[")[0] == test} or {test}
+        return {each for each in self._collected if each.partition("[")[0] == test} or {test}
 
 
 def _line(name: str, command: str, *states: str) -> str:

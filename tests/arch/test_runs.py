@@ -92,7 +92,7 @@ def test_a_change_has_the_tests_of_its_module_and_of_those_that_use_it(tmp_path)
     assert find("docs/install.md") == ["arch"]
 
 
-def test_tests_are_counted_over_all_reports_and_second_tries(tmp_path):
+def test_tests_are_counted_over_all_reports(tmp_path):
     def write(name: str, **states: str) -> None:
         cases = (
             f'<testcase classname="tests.unit.{name[0]}" name="{test}" time="1">{child}</testcase>'
@@ -100,18 +100,11 @@ def test_tests_are_counted_over_all_reports_and_second_tries(tmp_path):
         )
         (tmp_path / name).write_text(f"<testsuites>{''.join(cases)}</testsuites>")
 
-    write("1.first", good="", shaky="<failure/>", broken="<failure/>")
-    write("1.xml", shaky="", broken="<failure/>")
+    write("1.xml", good="", broken="<failure/>")
     write("2.xml", good="", impossible="<skipped/>")
-    *lines, count = summarise(tmp_path, 7)
-    assert count == "=== 1 failed, 3 passed, 1 skipped in 7s ==="
-    assert "unit.1::shaky" in lines
-    assert "unit.1::broken" not in lines
-
-    command = [sys.executable, Path(__file__).parents[1] / "runner/reports.py", "7", tmp_path]
-    for names, status in (("ab", 0), ("abc", 1)):
-        write("3.first", **dict.fromkeys(names, "<failure/>"))
-        assert subprocess.run(command, capture_output=True, check=False).returncode == status
+    *_, failed, count = summarise(tmp_path, 7)
+    assert failed == "FAILED unit.1::broken"
+    assert count == "=== 1 failed, 2 passed, 1 skipped in 7s ==="
 
 
 def test_each_tour_exists_and_has_one_turn():
