@@ -45,6 +45,7 @@ READY_S = 15.0
 GONE_S = 30.0
 GRACE_S = 10.0  # for a silent monitor to tell of the end that its container has come to
 RECONNECT_S = 0.2
+GIVEN_UP_LAUNCH_S = 5.0  # half of the time that an undo step has
 
 log = logging.getLogger(__name__)
 KILLED = 128 + signal.SIGKILL
@@ -70,6 +71,7 @@ class ContainerTask:
         self._warmth = warmth
         self.on_oom: Callable[[], object] | None = None  # its memory ran out, killed or not
         self._launching = False
+        self._is_launch_given_up = False
         self._pidfd: PidFd | None = None
         self._ready: asyncio.Future[None] = loop.create_future()
         self._exit: asyncio.Future[ExitStatus] = loop.create_future()
@@ -144,6 +146,9 @@ class ContainerTask:
                 f"{self.program.name} hasn't started the container in time",
                 hint="a disk or network storage that doesn't answer may be the cause",
             ) from error
+        except asyncio.CancelledError:
+            self._is_launch_given_up = True
+            raise
         finally:
             self._launching = False
         return self.pid
@@ -175,11 +180,27 @@ class ContainerTask:
 
     async def end(self) -> None:
         """Kill what runs, and leave nothing of it."""
+        if self._is_launch_given_up:
+            await self._await_launch()
         if self.pid:
             with contextlib.suppress(Conflict, MonitorGone):  # it has just ended
                 await self.kill(signal.SIGKILL)
             await self.wait()
         await self.delete()
+
+    async def _await_launch(self) -> None:
+        """Learn the result of a launch that the monitor went on with after its caller had left."""
+        self._is_launch_given_up = False
+        try:
+            async with asyncio.timeout(GIVEN_UP_LAUNCH_S):
+                facts = await self.control.ask_state()
+        except (MonitorGone, TimeoutError):
+            self._is_stuck = True  # `delete` then ends the monitor and the runtime
+            return
+        if facts["started_ns"]:
+            self.take_over(facts)
+        elif facts["state"] != "created":  # the launch has failed
+            await self.await_gone()
 
     async def delete(self) -> None:
         """Leave nothing: runtime state, cgroup, state folder. Raises Conflict while it runs."""

@@ -14,6 +14,7 @@ from integration.containers.waiting import eventually
 from integration.runtime.conftest import attach, exec_of, finish, kill, output, rest_of
 from sampan.errors import Conflict
 from sampan.linux.cgroups import CgroupVersion
+from sampan.runtime.monitor_control import MonitorGone
 from sampan.runtime.task_spec import LaunchFailed
 from sampan.wire.containers import HostSettings
 from sampan.wire.stdcopy import Stream
@@ -33,6 +34,19 @@ async def test_output_is_framed_logged_and_the_exit_code_known(bench):
     assert not any(folder.exists() for folder in bench.layout.folders(task.spec.cgroup_path))
     logged = {row["stream"]: row["log"] for row in bench.log(task.spec)}
     assert (logged, len(bench.log(task.spec))) == ({"stdout": "out\n", "stderr": "err\n"}, 2)
+
+
+@pytest.mark.parametrize("command", ["sleep 600", "true", "missing"])
+async def test_a_task_whose_launch_was_cancelled_leaves_nothing(bench, command):
+    task = await bench.create(*command.split())
+    launching = asyncio.create_task(task.launch())
+    await asyncio.sleep(0)  # the request is sent
+    launching.cancel()
+    await asyncio.wait([launching])
+    with suppress(MonitorGone):
+        await task.control.ask_state()  # the monitor has gone on all the same
+    await task.end()
+    assert not any(folder.exists() for folder in bench.layout.folders(task.spec.cgroup_path))
 
 
 async def test_the_event_loop_goes_on_while_files_are_removed(bench, monkeypatch):
