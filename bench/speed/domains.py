@@ -4,8 +4,7 @@ scripts/bench domains [CADDY]     CADDY: a program in place of the installed one
 
 wrk asks by HTTPS on 16 connections, and nginx answers in a container. Beside requests a second,
 Caddy's processor time for each is given, since that varies less on a busy machine.
-Only the goal for tracking entries decides the status: the other one needs kept connections,
-which repeat requests (docs/internals/performance.md).
+Status 1 if a domain has become slower, or leaves too many tracking entries.
 """
 
 import os
@@ -14,13 +13,15 @@ import statistics
 import sys
 from pathlib import Path
 
+from bench.speed.turns import NOISE
 from integration.harness import BUSYBOX, eventually
 from integration.internet.authority import WebServer
 from integration.internet.counted import HOST_MOUNTS
 from support.programs import program
 
 TURNS = 7
-GOAL_SHARE = 0.9
+GOAL_SHARE = 0.49  # a plain Caddy without kept connections, and 15 % more time
+KNOWN_SHARE = 0.44
 GOAL_ENTRIES = 2000  # at 1,000 requests a second
 PACE = "function delay() return 15 end"  # milliseconds between a connection's requests
 NGINX = """daemon off; user root; pid /tmp/pid; events {}
@@ -128,7 +129,9 @@ def main(caddy=""):
                     pid = server.find_caddy() if title == "domain" else plain.pid
                     results[title].append(measure(server, port, pid))
     sys.stdout.write(render_table(results, live, unfreed))
-    return int(live >= GOAL_ENTRIES)
+    rates = {title: statistics.median(rate for rate, _ in results[title]) for title in results}
+    is_slower = rates["domain"] / rates["plain"] < KNOWN_SHARE / NOISE
+    return int(is_slower or live >= GOAL_ENTRIES)
 
 
 if __name__ == "__main__":

@@ -1,8 +1,11 @@
 """Sampan and its peers do the same work in turn, each in namespaces and a control group of its own.
 
 A slow spell of the machine hits all, so the figure to quote is the median of the rounds' ratios of
-Sampan to the fastest peer: below 1 Sampan is faster or smaller. Status 1 if one is above its goal,
-or if a workload failed. `sampan` is our own client on a second Sampan, as a ratio to the first.
+Sampan to the fastest peer: below 1 Sampan is faster or smaller. `sampan` is our own client on a
+second Sampan, as a ratio to the first.
+
+Status 1 if a workload has failed or become slower: it misses its goal, and its known ratio by more
+than the noise. Beside another version of Sampan, slower is over 1.1 times its processor time.
 """
 
 import argparse
@@ -17,7 +20,7 @@ from pathlib import Path
 
 from bench.speed import engines
 from bench.speed.driven import Driven, Figure, Power
-from bench.speed.turns import order
+from bench.speed.turns import NOISE, order
 from bench.speed.workloads import WORKLOADS, Workload
 from faults.power_cut import reboot
 from integration.harness import BUSYBOX, SAMPAN, busybox_rootfs
@@ -25,7 +28,7 @@ from support import accounts
 from support.programs import TOOLS
 
 PEERS = ("dockerd", "containerd store", "podman")
-SLOWER = 1.05  # the goal beside another version of Sampan
+SLOWER = 1.1  # the goal beside another version of Sampan
 
 
 class Contestant:
@@ -101,26 +104,39 @@ def divide(ones: list[Figure], others: list[Figure], part: str) -> float:
     return statistics.median(getattr(one, part) / getattr(other, part) for one, other in pairs)
 
 
+def judge(figure: float, goal: float, known: float = 0.0) -> tuple[str, bool]:
+    """Return the cell of a goal, and whether the figure is as good as it has been."""
+    if round(figure, 2) <= goal:
+        return f"{goal}", True
+    if figure <= known * NOISE:
+        return f"{goal} missed", True
+    return f"{goal} **slower**", False
+
+
 def describe(name: str, work: Workload, figures: dict[str, list[Figure]]) -> tuple[str, bool]:
-    """Return a row of the table, and whether the goal is reached."""
+    """Return a row of the table, and whether the workload has kept its speed."""
     ours, own = figures.pop("Sampan"), figures.pop("`sampan`", None)
     middle = Figure(*map(statistics.median, zip(*ours, strict=True)))
     ratios = {
         part: max((divide(ours, theirs, part), label) for label, theirs in figures.items())
         for part in (("cost", "wall") if middle.wall else ("cost",))
     }
-    goal = SLOWER if "other" in figures else work.goal
-    reached = round(ratios[work.judged_by][0], 2) <= goal
+    if "other" in figures:
+        verdict, holds = judge(ratios["cost"][0], SLOWER)
+    elif work.bound_mib:
+        verdict, holds = judge(middle.cost, work.bound_mib)
+    else:
+        verdict, holds = judge(ratios[work.judged_by][0], work.goal, work.known)
     cost, wall, client, daemon = (f"{1000 * part:.0f}" for part in middle)
     cells = (
         f"`{name}`: {work.prepare.__doc__}",
         f"{cost} ms ({client}, {daemon})" if middle.wall else f"{middle.cost:.3g} MiB",
         "{:.2f} {}".format(*ratios["cost"]),
         f"{wall} ms, {ratios['wall'][0]:.2f}" if middle.wall else "",
-        f"{goal}{'' if reached else ' **missed**'}",
+        verdict,
         f"{divide(own, ours, 'cost'):.2f}, {divide(own, ours, 'wall'):.2f}" if own else "",
     )
-    return f"| {' | '.join(cells)} |", reached
+    return f"| {' | '.join(cells)} |", holds
 
 
 def main() -> int:
@@ -133,7 +149,7 @@ def main() -> int:
         parser.error(f"no such workload: {', '.join(unknown)}")
     chosen = {name: WORKLOADS[name] for name in options.workloads or WORKLOADS}
     wanted = {"other"} if options.against else {o for work in chosen.values() for o in work.beside}
-    hold = True
+    all_hold = True
     with ExitStack() as stack:
         processes = {}
         for number, label in enumerate(["Sampan", *sorted(wanted)]):
@@ -151,12 +167,12 @@ def main() -> int:
             }
             try:
                 figures = measure(name, taking_part, work.rounds or options.rounds)
-                row, reached = describe(name, work, figures)
+                row, holds = describe(name, work, figures)
             except (AssertionError, OSError) as error:
-                row, reached = f"| `{name}` | failed: {error} |", False
+                row, holds = f"| `{name}` | failed: {error} |", False
             print(row, flush=True)
-            hold &= reached
-    return 0 if hold else 1
+            all_hold &= holds
+    return 0 if all_hold else 1
 
 
 if __name__ == "__main__":

@@ -3,6 +3,8 @@
 import statistics
 from collections.abc import Sequence
 
+NOISE = 1.15  # how far a ratio strays from run to run
+
 
 def order(names: Sequence[str], number: int) -> list[str]:
     """Another one is the first in every round."""

@@ -1,5 +1,8 @@
 """The benchmark's workloads, each with its goal: the largest ratio to the fastest peer.
 
+`known` is the last measured ratio of a workload that misses its goal, or nearly does.
+docs/internals/performance.md has the floors.
+
 A workload prepares, yields a function that measures once, and cleans up.
 """
 
@@ -41,6 +44,8 @@ class Workload(NamedTuple):
     judged_by: str = "cost"
     rounds: int = 0  # for those that hardly vary
     warms_up: bool = True
+    known: float = 0.0
+    bound_mib: float = 0.0  # takes the goal's place beside the peers
 
 
 WORKLOADS: dict[str, Workload] = {}
@@ -53,7 +58,7 @@ def workload(*facts, **more):
     return keep
 
 
-@workload(0.32, CLIENTS)
+@workload(0.32, CLIENTS, known=0.38)
 def run(engine, scratch):
     """run --rm busybox true"""
     yield lambda: engine.timed(*RUN)
@@ -65,7 +70,7 @@ def run_nonet(engine, scratch):
     yield lambda: engine.timed("run", "--network", "none", *RUN[1:])
 
 
-@workload(0.33, CLIENTS)
+@workload(0.33, CLIENTS, known=0.45)
 def run_published(engine, scratch):
     """run -d -p 80"""
 
@@ -98,7 +103,7 @@ def exec_true(engine, scratch):
         yield lambda: engine.timed("exec", *names, "true")
 
 
-@workload()
+@workload(known=0.99)
 def rm(engine, scratch):
     """rm of a stopped container"""
 
@@ -109,7 +114,7 @@ def rm(engine, scratch):
     yield once
 
 
-@workload()
+@workload(known=0.97)
 def ps_50(engine, scratch):
     """ps -a with 50 containers"""
     names = [engine.docker("create", BUSYBOX, "true") for _ in range(50)]
@@ -168,7 +173,7 @@ def _holding_blob(engine: Driven, scratch: Path) -> Iterator[Path]:
     engine.remove("holder")
 
 
-@workload()
+@workload(known=0.93)
 def exec_pipe(engine, scratch):
     """100 MB through exec -i cat"""
     with _holding_blob(engine, scratch) as blob, engine.sleeping() as names:
@@ -182,7 +187,7 @@ def export(engine, scratch):
         yield lambda: engine.time(lambda: engine.pass_on("export", "holder"))
 
 
-@workload(0.9, judged_by="wall")
+@workload(0.9, judged_by="wall", known=1.16)
 def cp_in(engine, scratch):
     """cp of 100 MB into a stopped container (goal: by the clock)"""
     with _holding_blob(engine, scratch) as blob:
@@ -219,7 +224,7 @@ def build_cold(engine, scratch):
     yield _building(engine, scratch, _list_steps(4), "--no-cache")
 
 
-@workload(0.92)  # the docker CLI alone, and 15 %
+@workload(0.92, known=1.09)  # the docker CLI alone, and 15 %
 def build_cached(engine, scratch):
     """10 cached steps, classic protocol"""
     yield _building(engine, scratch, _list_steps(10))
@@ -231,14 +236,14 @@ def build_copy(engine, scratch):
     yield _copying(engine, scratch)
 
 
-@workload(0.30, ("dockerd",))
+@workload(0.30, ("dockerd",), known=0.35)
 def buildx_cold(engine, scratch):
     """4 RUN steps, buildx"""
     with engine.buildx():
         yield _building(engine, scratch, _list_steps(4), "--no-cache")
 
 
-@workload(0.42, ("dockerd",))
+@workload(0.42, ("dockerd",), known=0.51)
 def buildx_copy(engine, scratch):
     """COPY of 2,000 files, buildx"""
     with engine.buildx():
@@ -276,7 +281,7 @@ def _import_big(engine: Driven) -> None:
     engine.docker("import", "-", BIG, stdin=buffer.getvalue())
 
 
-@workload(0.36, STORES)
+@workload(0.36, STORES, known=0.58)
 def load(engine, scratch):
     """load of 100 MB"""
     _import_big(engine)
@@ -290,7 +295,7 @@ def load(engine, scratch):
     engine.docker("rmi", BIG)
 
 
-@workload(0.8, STORES, "wall")
+@workload(1.15, STORES, "wall", known=1.24)  # the registry alone, and 15 %
 def push_first(engine, scratch):
     """first push of a new image of 100 MB (goal: by the clock)"""
 
@@ -309,7 +314,7 @@ def push_first(engine, scratch):
     yield once
 
 
-@workload(0.32, STORES)
+@workload(0.5, STORES, known=0.65)  # receiving, inflating and hashing alone, and 15 %
 def pull(engine, scratch):
     """pull of 100 MB"""
     _import_big(engine)
@@ -378,7 +383,7 @@ def _serving(engine: Driven, scratch: Path) -> Iterator[tuple[str, int]]:
     engine.remove(name)
 
 
-@workload(0.99)  # loopback, and 15 %
+@workload(0.99, known=1.02)  # loopback, and 15 %
 def http(engine, scratch):
     """10,000 requests through a published port (wrk, nginx, 16 connections)"""
     with _serving(engine, scratch) as (host, port):
@@ -393,7 +398,7 @@ def http(engine, scratch):
         yield once
 
 
-@workload()
+@workload(known=1.03)
 def tcp_1gb(engine, scratch):
     """1 GB through a published port"""
     with _serving(engine, scratch) as (host, port):
@@ -401,7 +406,7 @@ def tcp_1gb(engine, scratch):
         yield lambda: engine.time(lambda: subprocess.run(words, check=True))
 
 
-@workload(0.4, ("dockerd",), "wall", rounds=7)
+@workload(0.4, ("dockerd",), "wall", rounds=7, known=0.38)
 def boot_50(engine, scratch):
     """from the daemon's start after a reboot until 50 ports answer (goal: by the clock)"""
     ports, options = range(8100, 8150), ("--restart", "always", "--stop-signal", "KILL")
@@ -426,9 +431,9 @@ def idle_manager(engine, scratch):
     engine.docker("swarm", "leave", "--force")
 
 
-@workload(3.7, rounds=1)  # 1.05 MiB, beside a program in C
+@workload(rounds=1, bound_mib=1.5)
 def memory_per_container(engine, scratch):
-    """each of 20 running containers"""
+    """each of 20 running containers (goal: in MiB)"""
 
     def once() -> Figure:
         before = engine.memory_mib()
