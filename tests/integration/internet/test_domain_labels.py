@@ -1,13 +1,14 @@
 """Paths, protocols, redirects, logins and trusted proxies, as a visitor finds them."""
 
 import base64
+import re
 import subprocess
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 import trustme
 
-from integration.harness import BUSYBOX, eventually
+from integration.harness import BUSYBOX, ROOT, eventually
 from integration.internet.authority import PEBBLE
 from integration.internet.counted import deploy, describe_service, write_project
 from integration.internet.test_domain_guards import either  # noqa: F401
@@ -97,6 +98,17 @@ def test_a_guarded_path_asks_for_the_password_however_it_is_spelt(either, login)
     check_closed(either)
     assert find_service(either, "/admin/x", headers=sign_in()) == "admin"
     assert find_service(either, "/admin/x", headers=sign_in("other")) == 401
+
+
+def test_the_manuals_maintenance_page_leaves_the_question_for_a_password(either, login):
+    manual = (ROOT / "docs/guides/domains.md").read_text()
+    snippet = re.search(r"(?ms)^handle_errors .*?^}", manual)[0]
+    (either.folder / f"{NAME}.caddy").write_text(snippet)
+    run_site(either, "web", NAME, "-l", f"{LOGIN}={login}")
+    either.await_page(NAME, "", "/", 401)
+    either.docker("kill", "web")
+    either.describe(NAME)
+    assert either.fetch(NAME, "/", headers=sign_in()) == (503, "Back at noon")
 
 
 def test_a_guarded_path_is_never_served_by_a_shorter_match(server, login):
