@@ -72,7 +72,7 @@ def _list_problems(problems: list[dict[str, Any]]) -> str:
 
 
 def _list_recent(recent: list[dict[str, Any]]) -> str:
-    text = f"  … {len(recent) - _SHOWN_RECENT} earlier ones\n" * (len(recent) > _SHOWN_RECENT)
+    text = f"  … {len(recent) - _SHOWN_RECENT} earlier\n" * (len(recent) > _SHOWN_RECENT)
     for one in recent[-_SHOWN_RECENT:]:
         problem, end = one["Problem"], wording.tell_end(one["What"], one["Time"])
         mark, sentence = ("✓", _tell(problem) + end) if problem else ("↑", _tell(one))
