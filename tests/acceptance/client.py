@@ -9,14 +9,13 @@ ports: where something on this machine has the line's port already, a free one t
 import os
 import re
 import shlex
-import socket
 import subprocess
 from collections.abc import Mapping
-from contextlib import suppress
 from pathlib import Path
 
 from integration.compose.terminals import Terminal
 from integration.harness import SAMPAN, docker_cli
+from support.ports import find_free_port, is_free
 from support.programs import program
 
 LIMIT_S = 600
@@ -95,13 +94,5 @@ class Client:
 
     def _choose(self, wanted: int) -> int:
         """Anew for each line: others take and leave ports while a story is told."""
-        self._ports[wanted] = find_free_port(wanted)
+        self._ports[wanted] = wanted if is_free(wanted) else find_free_port()
         return self._ports[wanted]
-
-
-def find_free_port(wanted: int = 0) -> int:
-    """Return the `wanted` port if it is free, or else any that is."""
-    with suppress(OSError), socket.create_server(("", wanted)) as probe:
-        return probe.getsockname()[1]
-    assert wanted, "no port is free"
-    return find_free_port()

@@ -11,10 +11,11 @@ import pytest
 import trustme
 
 from acceptance.browser import await_site, sign_in
-from acceptance.client import Client, find_free_port
+from acceptance.client import Client
 from acceptance.public import copy_root
 from integration.harness import ROOT, Engine
 from integration.hub.hubs import Hub
+from support.ports import find_free_port
 from support.web_servers import COMPRESS_ALL, Nginx, Squid, proxy_to
 from unit.hub.running import PASSWORD
 

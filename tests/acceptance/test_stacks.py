@@ -10,10 +10,11 @@ import shutil
 import pytest
 
 from acceptance.browser import Browser, await_site, poll, sign_in
-from acceptance.client import Client, find_free_port
+from acceptance.client import Client
 from acceptance.public import make_images, needs_conda
 from acceptance.table import CLIENTS
 from integration.harness import ROOT
+from support.ports import find_free_port
 
 OPENSEARCH = """
 services:

@@ -11,7 +11,7 @@ from sampan.lib.concurrency.clock import SystemClock
 from sampan.lib.concurrency.tasks import tasks_beside
 from sampan.swarm import model
 from sampan.swarm.etcd.client import EtcdClient, EtcdSilent, encode_base64
-from sampan.swarm.etcd.process import EtcdProcess, MemberSettings, find_free_port
+from sampan.swarm.etcd.process import EtcdProcess, MemberSettings
 from sampan.swarm.orchestrator.jobs import Jobs
 from sampan.swarm.store.encryption import ObjectCipher, generate_data_key
 from sampan.swarm.store.etcd import EtcdStore
@@ -27,6 +27,7 @@ from sampan.swarm.store.interface import (
 from sampan.wire.services import ReplicatedJobMode, ServiceMode, ServiceSpec, TaskSpec
 from sampan.wire.swarm import ConfigSpec, SecretSpec
 from simulation.store import MemoryStore
+from support.ports import find_free_port
 from support.programs import program
 
 

@@ -8,9 +8,10 @@ from contextlib import closing, contextmanager, suppress
 from pathlib import Path
 
 from faults.outcome import Outcome, check_log, eventually
-from faults.proxies import HEALTH, SHOP, SYSTEM, find_free_ports
+from faults.proxies import HEALTH, SHOP, SYSTEM
 from faults.updates import Site, connect, fetch
 from integration.harness import BUSYBOX, running_engine
+from support.ports import find_free_port
 from support.programs import program
 
 POSTGRES = """chown daemon /data; chmod 700 /data; export PATH={}:$PATH PGDATA=/data
@@ -26,7 +27,7 @@ class Shop(Site):
 
     def __init__(self, engine, folder, *, postgres=False, data="data"):
         super().__init__(engine, folder)
-        self.ports, self.orders, self.count = find_free_ports(1), 0, 1 + postgres
+        self.ports, self.orders, self.count = [find_free_port()], 0, 1 + postgres
         own = f"volumes: [{SHOP}, '{data}:/data'], environment: [DATABASE=/data/shop.db]"
         update, db = "rolling", ""
         if postgres:

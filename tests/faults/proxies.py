@@ -2,7 +2,6 @@
 
 import http.client
 import random
-import socket
 import tempfile
 import threading
 import time
@@ -13,6 +12,7 @@ from pathlib import Path
 from faults.outcome import Outcome, check_log, eventually
 from faults.updates import APP, FOLDERS, Site, connect, fetch
 from integration.harness import BUSYBOX, running_engine
+from support.ports import find_free_port
 from support.programs import CONDA, program
 
 SYSTEM = ", ".join(f"{folder}:{folder}:ro" for folder in FOLDERS)
@@ -27,22 +27,13 @@ http { access_log off; server { listen 80; location / { proxy_pass http://web; }
 CADDY = "{{\nadmin off\n}}\nhttp://:{} {{\nbind {}\nreverse_proxy {}\n}}\n"
 
 
-def find_free_ports(count):
-    """Return ports below those that engines and the kernel choose."""
-    found = set()
-    while len(found) < count:
-        with socket.socket() as trial:
-            if trial.connect_ex(("127.0.0.1", port := random.randrange(20000, 30000))):
-                found.add(port)
-    return list(found)
-
-
 class ProxiedSite(Site):
     """gunicorn behind `proxies`. Those that end in "-host" are in the host's network."""
 
     def __init__(self, engine, folder, proxies, *, server=CLOSING):
         super().__init__(engine, folder)
-        published, *self.ports = find_free_ports(len(proxies) + 1)
+        published = find_free_port()
+        self.ports = [find_free_port() for _ in proxies]
         self.proxies, self.server = proxies, server
         labels = "traefik.enable=true, 'traefik.http.routers.web.rule=PathPrefix(`/`)', "
         labels += "traefik.http.services.web.loadbalancer.server.port=80"

@@ -217,9 +217,9 @@ class Engine:
         assert not left, f"left behind: {left}"
 
     def _note_what_there_is(self) -> None:
-        for path in Path(f"/proc/{self.process.pid}/task").glob("*/children"):
-            with suppress(OSError):
-                self.children |= set(map(identify, path.read_text().split()))
+        for thread in Path(f"/proc/{self.process.pid}/task").glob("*"):
+            with suppress(OSError):  # it has just ended
+                self.children |= set(map(identify, (thread / "children").read_text().split()))
         self.bridges |= bridges_of(self.tag)
 
     def docker(self, *args: str | Path, **options) -> subprocess.CompletedProcess[str]:

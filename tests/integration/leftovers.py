@@ -9,6 +9,7 @@ import hashlib
 import re
 import subprocess
 from collections.abc import Iterator
+from contextlib import suppress
 from pathlib import Path
 
 from sampan.linux.pidfd import read_start_tick
@@ -33,7 +34,6 @@ def remains(home: Path, tag: str, bridges: set[str], children: set[tuple]) -> li
     links = [path.name for path in Path("/sys/class/net").iterdir()]
     own_links = (f"sampan{tag}", f"sv{tag}", f"o{tag}")  # bridges, and the host's ends of veths
     rules = subprocess.check_output(["nft", "list", "ruleset"], text=True).splitlines()
-    loops = Path("/sys/block").glob("loop*/loop/backing_file")
     return [
         *(f"mount {row.split()[4]}" for row in mounts if str(home) in row),
         *_processes(home, tag, children),
@@ -42,8 +42,15 @@ def remains(home: Path, tag: str, bridges: set[str], children: set[tuple]) -> li
         *(f"nft {row.strip()}" for row in rules if re.search(f"(sampan_?|sv){tag}", row)),
         # in version 2's hierarchy, and in each of version 1
         *(f"cgroup {path}" for at in ("", "*/") for path in CGROUPS.glob(f"{at}sampan-{tag}")),
-        *(f"loop {path.parts[3]}" for path in loops if str(home) in path.read_text()),
+        *(f"loop {name}" for name in _list_loop_devices(home)),
     ]
+
+
+def _list_loop_devices(home: Path) -> Iterator[str]:
+    for device in Path("/sys/block").glob("loop*"):
+        with suppress(OSError):  # it is unused, or another test is just detaching it
+            if str(home) in (device / "loop/backing_file").read_text():
+                yield device.name
 
 
 def _processes(home: Path, tag: str, children: set[tuple]) -> Iterator[str]:

@@ -6,6 +6,7 @@ daemon at rest; garbage of interrupted work must have been collected before (`do
 
 import hashlib
 import json
+import os
 import sqlite3
 from collections.abc import Iterator
 from contextlib import closing
@@ -125,7 +126,8 @@ def _containers(engine: Engine, containers: set[str], running: set[str]) -> Iter
     for state in (execution / "oci").glob("*/*"):
         if state.name not in running:
             yield f"runtime state of nobody {state}"
-    for group in CGROUPS.glob(f"*/sampan-{engine.tag}/**/"):
+    tops = CGROUPS.glob(f"*/sampan-{engine.tag}")
+    for group in (Path(folder) for top in tops for folder, _, _ in os.walk(top)):
         if group.name not in {*running, f"sampan-{engine.tag}", "docker", "monitors"}:
             yield f"cgroup of nobody {group}"
     # as many veth ends as endpoints; the kernel needs a moment to remove one

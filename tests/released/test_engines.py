@@ -8,8 +8,8 @@ import pytest
 
 from integration.harness import SAMPAN, Engine, eventually, read_page
 from released.versions import RELEASES, find_program
+from support.ports import find_free_port
 from support.turns import choose_by_turn
-from unit.hub.servers import find_free_port
 
 pytestmark = pytest.mark.timeout(300)
 WITH_BACKUPS = choose_by_turn(RELEASES[2:], "released backups")
@@ -179,7 +179,7 @@ def test_backups_trash_snapshots_jobs_and_history_of_a_release_are_there(commit,
 def test_the_swarm_of_a_release_goes_on(commit):
     with Upgraded(commit).running() as engine:
         old, at = engine.old, f"127.0.0.1:{find_free_port()}"
-        ports = ("--data-path-port", str(find_free_port() % 20_000 + 10_000))
+        ports = ("--data-path-port", str(find_free_port()))
         old("swarm", "init", "--advertise-addr", at, "--listen-addr", at, *ports)
         try:
             old("secret", "create", "word", "-", stdin="s3cret")

@@ -27,3 +27,16 @@ async def _call(test, arguments):
             if isinstance(value, AbstractAsyncContextManager):
                 arguments[name] = await stack.enter_async_context(value)
         await test(**arguments)
+    await _let_connections_close()
+
+
+async def _let_connections_close():
+    """Give the loop the turns that a connection needs to see its peer's end, above all with TLS.
+
+    A connection that stays open all the same is a leak, and its ResourceWarning fails a test.
+    """
+    transports = getattr(asyncio.get_running_loop(), "_transports", {})
+    for _ in range(100):
+        if all(transport._sock is None for transport in transports.values()):
+            return
+        await asyncio.sleep(0.01)

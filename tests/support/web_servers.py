@@ -14,8 +14,9 @@ import subprocess
 import tempfile
 from pathlib import Path
 
+from support.ports import find_free_port
 from support.programs import program
-from unit.hub.servers import Program, find_free_port
+from unit.hub.servers import Program
 
 # For nginx's `http`: every type, at any length, in the best encoding that the client offers.
 COMPRESS_ALL = """

@@ -1,7 +1,6 @@
 """Containers from create to remove, on the real mechanisms."""
 
 import asyncio
-import socket
 from pathlib import Path
 
 import pytest
@@ -19,6 +18,7 @@ from sampan.store.trees.members import NoSpace
 from sampan.wire.container_views import UpdateRequest
 from sampan.wire.containers import LogSettings, Mount, PortBinding
 from sampan.wire.filters import Filters
+from support.ports import find_free_port
 
 pytestmark = pytest.mark.anyio
 
@@ -94,8 +94,7 @@ async def test_a_failed_start_of_an_auto_removed_container_removes_it(world):
 
 
 async def test_a_taken_port_leaves_the_second_container_created(world):
-    with socket.create_server(("127.0.0.1", 0)) as free:
-        port = str(free.getsockname()[1])
+    port = str(find_free_port())
     bindings = {"80/tcp": [PortBinding(HostIp="127.0.0.1", HostPort=port)]}
     first = await world.run("sleep", "60", PortBindings=bindings)
     assert world.registry.get(first).ports[0].host_port == int(port)

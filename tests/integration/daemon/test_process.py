@@ -14,6 +14,7 @@ import pytest
 from integration.harness import PATIENCE, SAMPAN, eventually
 from sampan.daemon.background import LOG_SIZE
 from sampan.linux import libc
+from support.ports import find_free_port
 from support.programs import program
 
 DAEMON = (sys.executable, "-m", "sampan.daemon")
@@ -158,9 +159,7 @@ def test_reload_is_an_event_and_reaches_registries_and_the_log(start):
 
 
 def test_plain_tcp_for_the_network_is_refused_unless_asked_for(start):
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        address = f"tcp://127.1:{probe.getsockname()[1]}"  # loopback, but it counts as a name
+    address = f"tcp://127.1:{find_free_port()}"  # loopback, but it counts as a name
     refused = start("-H", address)
     assert refused.child.wait(60 * PATIENCE) == 1
     assert f"refusing to listen on {address} without TLS" in refused.log.read_text()

@@ -10,6 +10,7 @@ import pytest
 import trustme
 
 from integration.harness import BUSYBOX, SAMPAN, Engine, docker_cli
+from support.ports import find_free_port
 
 MEGABYTE = 1 << 20
 
@@ -26,9 +27,7 @@ class Guarded:
         self.keep("server", authority.issue_cert("127.0.0.1"))
         self.keep("client", authority.issue_cert("client.example"))
         self.keep("stranger", stranger.issue_cert("client.example"))
-        with socket.socket() as probe:
-            probe.bind(("127.0.0.1", 0))
-            self.port = probe.getsockname()[1]
+        self.port = find_free_port()
         self.engine = Engine(*self.flags("server"))
 
     def keep(self, name, issued):

@@ -1,12 +1,13 @@
 """Made-up CDI devices in containers and tasks, and the other additions of API 1.56 and 1.57."""
 
 import json
-import socket
 
 import pytest
 
 from integration.engine.scenes import list_events
 from integration.harness import BUSYBOX, eventually, running_engine
+from sampan.swarm.node.identity import PEER_PORT_OFFSET
+from support.ports import find_free_port
 
 GPUS = """
 cdiVersion: 0.7.0
@@ -39,14 +40,6 @@ def engine(folder):
         yield running
 
 
-def find_free_port():
-    """Return a port for a manager, which also listens 5569 above it."""
-    while True:
-        with socket.create_server(("127.0.0.1", 0)) as probe:
-            if (port := probe.getsockname()[1]) < 50000:
-                return port
-
-
 @pytest.mark.parametrize("client", ["docker", "sampan"])
 def test_a_container_gets_the_nodes_mounts_variables_groups_and_hooks(engine, folder, client):
     ask = getattr(engine, client)
@@ -64,7 +57,12 @@ def test_a_container_gets_the_nodes_mounts_variables_groups_and_hooks(engine, fo
 
 
 def test_a_task_gets_the_device_that_it_reserved(engine):
-    where = ("--advertise-addr", "127.0.0.1", "--listen-addr", f"127.0.0.1:{find_free_port()}")
+    where = (
+        "--advertise-addr",
+        "127.0.0.1",
+        "--listen-addr",
+        f"127.0.0.1:{find_free_port(PEER_PORT_OFFSET)}",
+    )
     engine.docker("swarm", "init", *where, "--data-path-port", "47893")
     try:
         engine.docker(

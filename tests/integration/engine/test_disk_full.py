@@ -14,7 +14,7 @@ from integration.engine.scenes import (
     start_script,
     write_project,
 )
-from integration.harness import BUSYBOX, busybox_rootfs
+from integration.harness import BUSYBOX, busybox_rootfs, eventually
 from integration.killing import check_whole, wait_until
 from integration.scripted_registry import ScriptedRegistry, layer_tar
 from integration.small_disk import FULL, MIB, SmallDisk, engine_on_small_disk
@@ -110,10 +110,15 @@ def test_containers_go_on_and_can_be_ended_and_removed(engine, disk):
     engine.docker("stop", "-t", "0", "idle")
     engine.docker("rm", "idle")
     disk.make_room()
-    time.sleep(0.2)
     assert engine.read_state("talks")["Status"] == "running"
-    lines = engine.docker("logs", "--tail", "2", "talks").stdout.split()
-    assert int(lines[1]) == int(lines[0]) + 1
+
+    def read_last_two():
+        return [*map(int, engine.docker("logs", "--tail", "2", "talks").stdout.split())]
+
+    _, last_before = read_last_two()
+    eventually(lambda: read_last_two()[0] > last_before)
+    first, second = read_last_two()
+    assert second == first + 1
     engine.docker("run", "--rm", "busybox", "true")
 
 

@@ -65,7 +65,12 @@ def test_a_running_container_gets_other_limits(engine):
     engine.docker("update", "-m", "512m", "--memory-swap", "1g", "cc")  # above the old swap limit
     engine.docker("update", "-m", "32m", "--cpu-quota", "50000", "--pids-limit", "9", "cc")
     group = engine.inspect("cc")["Id"]
-    (limit,) = Path("/sys/fs/cgroup").glob(f"**/{group}/pids.max")
+    # unlike a glob, a walk bears that other engines' groups vanish
+    (limit,) = (
+        Path(folder, "pids.max")
+        for folder, _, files in os.walk("/sys/fs/cgroup")
+        if group in Path(folder).name and "pids.max" in files
+    )
     assert limit.read_text() == "9\n"
     engine.call("POST", "/v1.39/containers/cc/update", {"PidsLimit": 5})
     assert limit.read_text() == "9\n", "as with Docker, only since 1.40"

@@ -9,8 +9,9 @@ from integration import forks
 from sampan.hub.accounts import users
 from sampan.hub.db.engine import HubDatabase, make_default_url
 from sampan.lib.concurrency.workers import Workers
+from support.ports import find_free_port
 from unit.hub.running import CHEAP, PASSWORD, RegistryClient
-from unit.hub.servers import Program, find_free_port
+from unit.hub.servers import Program
 
 SAMPAN = Path(sys.executable).with_name("sampan")
 

@@ -12,8 +12,9 @@ import socket
 import subprocess
 from contextlib import suppress
 
+from support.ports import find_free_port
 from support.programs import program
-from unit.hub.servers import Program, find_free_port
+from unit.hub.servers import Program
 
 
 class Sshd(Program):

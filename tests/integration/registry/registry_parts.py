@@ -3,8 +3,9 @@
 import os
 
 from sampan.registry.keychain import ANONYMOUS
+from support.ports import find_free_port
 from support.programs import program
-from unit.hub.servers import Program, find_free_port
+from unit.hub.servers import Program
 
 HTPASSWD = "me:$2b$05$Fkiw2K./OFDYZLrC3vTFeOnD5kwn3KFzmobphVCwLVuRsQ5lPeKvO\n"  # "secret"
 

@@ -149,7 +149,7 @@ def bench(tmp_path, rootfs, layout):
     asyncio.run(made.sweep())
     layout.remove(made.group)
     # monitors end by themselves, a moment after their task is deleted
-    eventually(lambda: not any(_is_below(link, tmp_path) for link in Path("/proc").glob("*/cwd")))
+    eventually(lambda: not any(_is_below(pid / "cwd", tmp_path) for pid in Path("/proc").iterdir()))
 
 
 def _is_below(link, folder):

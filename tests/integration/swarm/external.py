@@ -6,7 +6,7 @@ from contextlib import asynccontextmanager, contextmanager
 
 from integration.swarm.faults import until
 from sampan.swarm.etcd.client import EtcdClient
-from sampan.swarm.etcd.process import find_free_port
+from support.ports import find_free_port
 
 
 @contextmanager

@@ -5,12 +5,12 @@ import os
 import signal
 from contextlib import asynccontextmanager, suppress
 
-from integration.swarm.membership import port
 from sampan.swarm.etcd.client import EtcdClient, EtcdRefused, EtcdSilent
 from sampan.swarm.etcd.members import Members
-from sampan.swarm.etcd.process import EtcdProcess, MemberSettings, find_free_port
+from sampan.swarm.etcd.process import EtcdProcess, MemberSettings
 from sampan.swarm.store.encryption import ObjectCipher
 from sampan.swarm.store.etcd import EtcdStore
+from support.ports import find_free_port
 
 NAMES = ("a", "b", "c")
 
@@ -19,7 +19,7 @@ class Cluster:
     def __init__(self, folder, data_key):
         self.folder = folder
         self.sealer = ObjectCipher([data_key])
-        self.peers = {name: f"127.0.0.1:{port()}" for name in NAMES}
+        self.peers = {name: f"127.0.0.1:{find_free_port()}" for name in NAMES}
         self.processes, self.clients, self.running = {}, {}, {}
 
     def start(self, name, *, force_new_cluster=False):

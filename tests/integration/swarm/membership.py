@@ -1,8 +1,6 @@
 """Swarm nodes without containers, several in one process, each on ports of its own."""
 
 import asyncio
-import random
-import socket
 from contextlib import asynccontextmanager, suppress
 from unittest.mock import AsyncMock
 
@@ -28,19 +26,7 @@ from sampan.swarm.tokens import JoinToken, compute_ca_digest
 from sampan.wire.swarm import ConfigSpec
 from sampan.wire.swarm_views import InitRequest, JoinRequest
 from simulation.virtual import until
-
-
-def port():
-    """One for the nodes' API that is free, as is the one for the store's peers that follows.
-
-    Not of the range from which the system takes ports for connections.
-    """
-    while True:
-        found = random.randrange(12000, 26000)
-        with suppress(OSError):
-            for number in (found, found + PEER_PORT_OFFSET):
-                socket.create_server(("127.0.0.1", number)).close()
-            return found
+from support.ports import find_free_port
 
 
 class Lab:
@@ -53,7 +39,7 @@ class Lab:
         self.nodes = {}
 
     def new(self, name, files=None):
-        self.ports.setdefault(name, port())
+        self.ports.setdefault(name, find_free_port(PEER_PORT_OFFSET))
         home = self.folder / name
         duties = Duties(
             manager=lambda context: ManagerSide(),

@@ -7,7 +7,8 @@ import pytest
 
 from integration.harness import BUSYBOX, running_engine
 from integration.swarm.faults import QUICK, SLEEP, until
-from integration.swarm.membership import port
+from sampan.swarm.node.identity import PEER_PORT_OFFSET
+from support.ports import find_free_port
 
 MONITORS = ("--update-monitor", "200ms", "--rollback-monitor", "200ms")
 STACK = """
@@ -26,7 +27,12 @@ configs: {settings: {file: ./token}}
 @pytest.fixture(scope="module")
 def swarm():
     with running_engine() as engine:
-        where = ("--advertise-addr", "127.0.0.1", "--listen-addr", f"127.0.0.1:{port()}")
+        where = (
+            "--advertise-addr",
+            "127.0.0.1",
+            "--listen-addr",
+            f"127.0.0.1:{find_free_port(PEER_PORT_OFFSET)}",
+        )
         out = engine.sampan("swarm", "init", *where, "--data-path-port", "47891").stdout
         assert re.search(r"sampan swarm join --token SWMTKN-1-\w{50}-\w{25} 127\.0\.0\.1:\d+", out)
         yield engine

@@ -12,8 +12,8 @@ import pytest
 from faults.outcome import Outcome, run_clients
 from faults.updates import connect, fetch
 from integration.harness import ROOT, SAMPAN, eventually, read_page
+from support.ports import find_free_port
 from support.programs import CONDA
-from unit.hub.servers import find_free_port
 
 COMPOSE_2 = ROOT / ".cache/tools/docker-compose"
 COMPOSE_5 = CONDA / "docker-compose"

@@ -18,11 +18,6 @@ def wait_until(condition, complain=lambda: "it didn't happen", seconds=60):
     return found
 
 
-def find_free_port():
-    with socket.create_server(("127.0.0.1", 0)) as probe:
-        return probe.getsockname()[1]
-
-
 def make_tls(authority, *names):
     """Return a server's context with a certificate of trustme's `authority`."""
     context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)

@@ -247,10 +247,10 @@ def test_a_container_goes_on_when_its_commit_is_cut(engine, progress):
     _cut_short(engine, "commit cc half", lambda: not beats())
     wait_until(beats, "it stands")
     engine.start()
-    assert beats()
+    wait_until(beats, "the new daemon has frozen it")
     check_whole(engine)
     engine.docker("commit", "cc", "whole")
-    assert beats()
+    wait_until(beats, "the commit has left it frozen")
     engine.docker("rm", "-f", "cc")
     engine.docker("rmi", "whole")
 

@@ -4,8 +4,9 @@ import subprocess
 
 import trustme
 
+from support.ports import find_free_port
 from support.programs import program
-from unit.hub.servers import Program, find_free_port
+from unit.hub.servers import Program
 
 AUTHORITY = trustme.CA()
 BASE = "dc=yard,dc=example"

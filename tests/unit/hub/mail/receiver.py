@@ -7,7 +7,8 @@ from email import message_from_bytes, policy
 from aiosmtpd.controller import Controller
 from aiosmtpd.smtp import AuthResult
 
-from unit.hub.servers import Service, find_free_port
+from support.ports import find_free_port
+from unit.hub.servers import Service
 
 
 class Receiver(Service):
