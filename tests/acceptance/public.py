@@ -8,6 +8,7 @@ root is kept below .cache/offline, for as long as neither the recipes nor the hu
 As a program this module makes that root, so that no test has to wait for it.
 """
 
+import asyncio
 import fcntl
 import hashlib
 import json
@@ -15,13 +16,17 @@ import os
 import shutil
 import subprocess
 import time
-from contextlib import suppress
+from contextlib import closing, suppress
 from pathlib import Path
 
 import pytest
 
 from integration.harness import ROOT, SAMPAN, Engine, running_engine
 from integration.hub.hubs import Hub, running_hub
+from sampan.hub.contents.scanner import Scanner
+from sampan.hub.db.engine import HubDatabase, make_default_url
+from sampan.hub.storage.filesystem import FilesystemDriver
+from sampan.lib.concurrency.workers import Workers
 from support.programs import CONDA
 
 CACHE = ROOT / ".cache" / "offline"
@@ -114,12 +119,20 @@ def _make(made: Path) -> None:
     try:
         with running_hub(part) as hub, running_engine(busybox=False) as engine:
             make_images(engine, "--push", hub.address, *IMAGES)
+        _scan(hub.root)
         hub.root.rename(made)
     finally:
         shutil.rmtree(part)
     for old in CACHE.glob("hub-*"):  # sessions work on copies
         if old.stat().st_mtime < time.time() - KEPT_S:
             shutil.rmtree(old)
+
+
+def _scan(root: Path) -> None:
+    """List the images' packages once, or each session's hub would."""
+    workers = Workers()
+    with closing(HubDatabase(make_default_url(root), workers)) as database:
+        asyncio.run(Scanner(database, FilesystemDriver(root), workers).scan_new())
 
 
 if __name__ == "__main__":
