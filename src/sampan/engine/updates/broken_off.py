@@ -60,7 +60,8 @@ class BrokenOffChanges(ContainerVerb, kw_only=True):
                 return False
             state = container.state
             last_ns = max(container.created_ns, state.started_ns, state.finished_ns)
-            if last_ns > since_ns and not container.restart_count:  # a crash loop is nobody's work
+            may_loop = state.running and container.restart_count  # a crash loop is nobody's work
+            if last_ns > since_ns and not may_loop:
                 return False
         return True
 
@@ -99,7 +100,7 @@ def list_awaited_runs(containers: Sequence[Container]) -> list[Container]:
         health = container.state.health
         is_starting = health is not None and health.status == HEALTH_STARTING
         is_step = replicas.is_awaited(container) or _HOOK in container.given_labels
-        if container.state.running and not container.restart_count and (is_starting or is_step):
+        if container.state.pid and (is_step or (is_starting and not container.restart_count)):
             awaited.append(container)
     return awaited
 

@@ -6,7 +6,7 @@ from unittest.mock import AsyncMock
 from msgspec.structs import replace
 
 from sampan.engine.containers.record import RunState
-from sampan.engine.updates.broken_off import BrokenOffChanges
+from sampan.engine.updates.broken_off import BrokenOffChanges, list_awaited_runs
 from sampan.lib.go import gotime
 from unit.engine.containers.samples import container
 
@@ -28,3 +28,17 @@ async def test_it_is_reported_at_rest_and_later_work_does_not_hide_it(shared, re
         await registry.update(web.id, lambda found, state=state: replace(found, state=state))
         (problem,) = await changes.find_problems()
         assert problem.what == "was broken off"
+
+
+def test_a_deploy_also_waits_for_a_migration_that_was_restarted():
+    def make(service, needs="", **fields):
+        own = {"project": "shop", "service": service, "oneoff": "False", "depends_on": needs}
+        labels = {f"com.docker.compose.{key}": value for key, value in own.items()}
+        return container(service, Labels=labels, **fields)
+
+    web = make("web", "migrate:service_completed_successfully:false")
+    migration = make("migrate", state=RunState(pid=7))
+    assert list_awaited_runs([web, migration])
+    assert list_awaited_runs([web, replace(migration, restart_count=1)])
+    looping = replace(migration, state=RunState(restarting=True), restart_count=9)
+    assert not list_awaited_runs([web, looping])
