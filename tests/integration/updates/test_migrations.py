@@ -92,6 +92,8 @@ def test_the_next_up_goes_on_with_a_deploy_that_was_broken_off(site, version):
     if version != "2":
         site.release(version)
     site.compose("up", "-d")
+    saved = [path.read_text() for path in site.data.parent.glob("_snapshots/*/_data/schema")]
+    assert "begin1\nend1\nbegin2\nend2\n" in saved, "the data from before this run of the migration"
     assert "deploy of site" not in list_problems(site.engine)
     assert len(site.engine.call("GET", "/sampan/projects/site/history")) == 1
     site.compose("rollback", "--with-data")

@@ -30,6 +30,11 @@ def begin_change(earlier: Sequence[ProjectChange], command: str) -> ProjectChang
     )
 
 
+def name_resumed() -> str:
+    """Return a new name for the snapshot of a deploy that goes on; no rollback chooses it."""
+    return f"{BEFORE_UPDATE}{format_time(gotime.now_ns())}.resumed"
+
+
 def find_noted(changes: Sequence[ProjectChange], identifier: str) -> ProjectChange | None:
     for change in reversed(changes):
         if any(former.Id == identifier for former in change.Replaced):

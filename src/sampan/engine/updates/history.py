@@ -36,6 +36,7 @@ from sampan.engine.updates.changes import (
     keep_last,
     list_images,
     list_problems,
+    name_resumed,
 )
 from sampan.engine.updates.data import UpdateData
 from sampan.engine.updates.differences import describe_differences, describe_known_differences
@@ -284,14 +285,16 @@ class ProjectHistories(ContainerVerb, kw_only=True):
 
         With `joining`, they are added to the change that has noted that container. Then save the
         data of the containers in `snapshot`, and of their dependencies. A deploy that comes to what
-        a half-done one has left is part of that one.
+        a half-done one has left is part of that one; what was written since gets a snapshot too.
         """
+        saved_again: Sequence[str] = ()
         async with self._writing:
             named = list(map(self.registry.get, containers))
             half_done = self.find_half_done(project) if is_deploy(command) else None
             known = {former.Name for former in half_done.Replaced} if half_done else set()
             if half_done and any(container.name in known for container in named):
                 joining = half_done.Replaced[0].Id
+                saved_again = snapshot
                 named = [container for container in named if container.name not in known]
                 snapshot = [container.id for container in named if container.id in snapshot]
             changes = keep_last(self._drop_spared(project, named, is_last_word=not containers))
@@ -308,6 +311,9 @@ class ProjectHistories(ContainerVerb, kw_only=True):
             await self._store(project, changes)
         if change is not None and snapshot:
             await self.data.save_all(list(map(self.registry.get, snapshot)), change.Snapshot)
+        if saved_again:
+            name = name_resumed()
+            await self.data.save_all(list(map(self.registry.get, saved_again)), name)
 
     def _drop_spared(
         self, project: str, going: Sequence[Container], *, is_last_word: bool
