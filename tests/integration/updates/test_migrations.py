@@ -207,3 +207,24 @@ def test_a_rollback_that_was_killed_is_a_problem_until_its_services_run(holding,
     assert "rollback of site" not in list_problems(engine)
     site.compose("stop")
     assert "rollback of site" not in list_problems(engine)
+
+
+def test_a_rollback_says_who_does_not_fit_the_returned_data(holding, site):
+    engine, points = holding
+    site.release("2")
+    site.compose("up", "-d")
+    site.compose("up", "-d", "--no-deps", "--force-recreate", "worker")
+    words = ("rollback", "--with-data", "web", "migrate")
+    warning = site.compose("--dry-run", *words, check=False).stderr
+
+    with points.hold(StoppingPoint.SETTING_BACK) as hold, site.spawn(*words) as client:
+        eventually(hold.is_reached)
+        client.send_signal(signal.SIGSTOP)
+        try:
+            hold.end()
+            engine.sampan("start", "--attach", "site-migrate-1")
+        finally:
+            client.send_signal(signal.SIGCONT)
+        assert (client.wait(), "worker stays at its version" in warning) == (1, True)
+    site.compose(*words)
+    assert read_schema(site) == FIRST

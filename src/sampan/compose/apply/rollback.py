@@ -26,6 +26,7 @@ class Rollback:
     `versions` has the former container of each service that is replaced. After a failed update, or
     after a rollback, the old one runs already, and `with_data` returns only the data. A service
     whose end others await, such as a migration, gets its former container and isn't run.
+    `left_ahead` are the services that stay although the data return to before their migration.
     """
 
     def __init__(self, api: EngineApi, name: str, names: list[str], *, with_data: bool) -> None:
@@ -45,6 +46,8 @@ class Rollback:
             for service, change in self._changes.items()
             if service not in undone and (former := group_by_service(change).get(service))
         }
+        self.left_ahead: set[str] = set()
+        self._started: dict[str, str] = {}  # each container's last start before its data returned
         if with_data and not undone:
             self._follow_migrations(finished, lasting)
         self._chosen = [one for each in self._changes for one in present if one.service == each]
@@ -72,6 +75,10 @@ class Rollback:
                 member.service for member in lasting if migrations & _list_awaited(member.labels)
             }
             tied |= migrations & self.versions.keys()
+            for service in moved_on & formers.keys():  # `up --no-deps` drops its present label
+                awaited = _list_awaited(formers[service]["Config"]["Labels"])
+                if service in tied or migrations & awaited:
+                    self.left_ahead.add(service)
             for service in sorted((tied & formers.keys()) - moved_on):
                 self._changes.setdefault(service, change)
                 self.versions[service] = formers[service]
@@ -84,12 +91,18 @@ class Rollback:
             "Replaced": [one.id for one in self.replaced],
             "DryRun": dry_run,
         }
-        return self._api.return_data(self._name, body) if self._has_data else {}
+        if not self._has_data:
+            return {}
+        for container in self.replaced:
+            state = self._api.inspect_container(container.id)["State"]
+            self._started[container.id] = state["StartedAt"]
+        return self._api.return_data(self._name, body)
 
     def replace(self, project: Project | None, progress: Progress) -> None:
         """Replace the containers; hooks come from the present `project`."""
         api = self._api
         starts: dict[str, Pauses] = {}
+        run_again = []
         going = [container.id for container in self.replaced if container.name not in self._done]
         with record_change(api, self._name, "rollback", going):
             stopped = [container.id for container in self.replaced if self._stops_first(container)]
@@ -101,6 +114,8 @@ class Rollback:
                 service = project and project.all_services().get(container.service)
                 pauses = plan_pauses(api, project, service) if project and service else {}
                 if container.id in going:
+                    if self._has_run_again(container):
+                        run_again.append(container.name)
                     self._put_former(container, pauses, progress)
                 if container.service in self._one_shots:
                     reporter = StepReporter(progress, name_container(container.name))
@@ -109,6 +124,21 @@ class Rollback:
                 elif self._has_data or container.id in stopped or not container.alive:
                     starts[container.name] = pauses
             self._start_all(starts)  # last, so that a killed rollback can be told by them
+        if run_again:
+            raise Conflict(
+                f"rolled back, but another command has started {', '.join(run_again)} meanwhile: "
+                "the newer version may have changed the returned data",
+                hint="run the same rollback again, which then returns only the data",
+            )
+
+    def _has_run_again(self, container: ObservedContainer) -> bool:
+        """Return whether a client has started a container since its data began to return."""
+        if container.id not in self._started:
+            return False
+        inspected = self._api.inspect_container(container.id)
+        state = inspected["State"]
+        is_by_policy = inspected["RestartCount"] and not state["Running"]  # before it was stopped
+        return state["StartedAt"] != self._started[container.id] and not is_by_policy
 
     def _put_former(self, container: ObservedContainer, pauses: Pauses, progress: Progress) -> None:
         host = self._api.inspect_container(container.id)["HostConfig"]

@@ -56,6 +56,9 @@ def run_compose_rollback(context: ComposeContext, flags: Flags, names: list[str]
         else:
             why = "it has no snapshot from before the change, or is back already"
             context.warn(f"{place} stays as it is: {why}")
+    for service in sorted(rollback.left_ahead - rollback.versions.keys()):
+        why = "it was changed again after the migration, and may not fit the returned data"
+        context.warn(f"{service} stays at its version: {why}")
     if context.dry_run:
         for one in rollback.replaced:
             former = _describe_image(rollback.versions[one.service])
