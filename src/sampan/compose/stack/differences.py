@@ -40,7 +40,7 @@ VALUES_SHOWN = frozenset({"Image", "Replicas", "MaxConcurrent", "TotalCompletion
 SCALES = "org.sampan.scale.cpu"
 STACK_IMAGE = "com.docker.stack.image"  # changes with the image
 TASK = "TaskTemplate"
-SECRETS = "/run/secrets/"  # where a target without a folder lies
+_FOLDERS = {"Secrets": "/run/secrets/", "Configs": "/"}  # where a target without a folder lies
 
 
 def list_differences(held: Mapping[str, Any], wanted: Mapping[str, Any]) -> list[str]:
@@ -77,10 +77,9 @@ def _normalise_policy(policy: Mapping[str, Any]) -> Json:
 def _drop_defaults(inside: str, value: Any) -> Any:
     """Drop empty and default values, and sort the lists whose order means nothing."""
     if isinstance(value, Mapping):
-        parts = {
-            key: _drop_defaults("File" if (inside, key) == ("File", "Name") else key, part)
-            for key, part in value.items()
-        }
+        parts = {key: _drop_defaults(key, value[key]) for key in sorted(value)}  # for `repr` below
+        if inside in _FOLDERS and (file := parts.get("File")):
+            file["Name"] = file.get("Name", "").removeprefix(_FOLDERS[inside])
         return {
             key: part
             for key, part in parts.items()
@@ -93,8 +92,8 @@ def _drop_defaults(inside: str, value: Any) -> Any:
             if inside in {"Args", "Command", "Test"}
             else sorted(parts_of_list, key=repr)
         )
-    if isinstance(value, str) and inside == "File":
-        return value.removeprefix(SECRETS)
+    if isinstance(value, str) and inside in {"CapabilityAdd", "CapabilityDrop"}:
+        return value.upper().removeprefix("CAP_")
     return value
 
 

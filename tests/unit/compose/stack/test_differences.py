@@ -60,3 +60,20 @@ def test_a_service_that_scales_by_itself_has_no_number_of_its_own():
     labels = {"org.sampan.scale.cpu": "70%"}
     held = {"Mode": {"Replicated": {"Replicas": 5}}, "Labels": labels}
     assert not list_differences(held, {"Mode": {"Replicated": {"Replicas": 2}}, "Labels": labels})
+
+
+def test_capabilities_and_the_targets_of_configs_have_two_spellings():
+    def make(capability, target):
+        configs = [{"File": {"Name": target}}]
+        return service(container={"CapabilityAdd": [capability], "Configs": configs})
+
+    held = make("CAP_NET_ADMIN", "site")
+    assert has_same_tasks(held, make("net_admin", "/site"))
+    assert not has_same_tasks(held, make("NET_ADMIN", "/run/secrets/site"))
+
+
+def test_the_order_of_a_mount_s_members_is_no_difference():
+    stored = [{"Source": "cache", "Target": "/var"}, {"Source": "pages", "Target": "/srv"}]
+    wanted = [dict(reversed(mount.items())) for mount in stored]
+    held = service(container={"Mounts": stored})
+    assert has_same_tasks(held, service(container={"Mounts": wanted}))
