@@ -35,6 +35,8 @@ def _collect(given: argparse.Namespace, database: HubDatabase) -> None:
         f"{word}: {found.blobs} blobs ({found.size_bytes} bytes), {found.manifests} manifests, "
         f"{found.links} links, {found.uploads} uploads\n"
     )
+    if given.dry_run and found.manifests:
+        sys.stderr.write("not counted: the images and signatures that only these manifests keep\n")
     if due := sum(map(len, database.read_now(tidier.list_going, "").values())):
         advice = "`sampan hub rules apply` does"
         sys.stderr.write(f"tags that no rule keeps: {due}; this command removes none ({advice})\n")

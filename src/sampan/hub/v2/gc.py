@@ -55,6 +55,7 @@ from sampan.hub.db.schema import (
     DELETING,
     LIVE,
     blobs,
+    manifest_references,
     manifests,
     repositories,
     repository_blobs,
@@ -131,15 +132,25 @@ class HubGarbageCollector(Collaborator, kw_only=True):
         return found
 
     def preview(self) -> GarbageCounts:
-        """Count what `collect` would remove now, without what its own removals would set free."""
+        """Count what `collect` would remove now, without manifests that others still keep."""
         lease = self._compute_cut(self.lease_s)
+        going = select(manifests).where(self._is_unkept()).subquery()
+        stays_referenced = is_referenced().where(
+            ~exists().where(
+                going.c.repository_id == manifest_references.c.repository_id,
+                going.c.digest == manifest_references.c.manifest_digest,
+            ),
+        )
+        link_goes = (repository_blobs.c.touched_ns < lease) & ~stays_referenced
+        stays_linked = exists().where(repository_blobs.c.digest == blobs.c.digest, ~link_goes)
+        is_freed = and_(blobs.c.touched_ns < lease, blobs.c.state == LIVE, ~stays_linked)
 
         def run(connection: Connection) -> GarbageCounts:
             size = func.coalesce(func.sum(blobs.c.size), 0)
-            gone = select(func.count(), size).where(_is_garbage(lease))
+            gone = select(func.count(), size).where(_is_garbage(lease) | is_freed)
             blob_count, size_bytes = connection.execute(gone).one()
             unkept = select(func.count()).select_from(manifests).where(self._is_unkept())
-            unneeded = select(func.count()).where(_is_unneeded(lease))
+            unneeded = select(func.count()).where(link_goes)
             return GarbageCounts(
                 manifests=connection.execute(unkept).scalar_one(),
                 links=connection.execute(unneeded).scalar_one(),

@@ -46,8 +46,8 @@ def test_what_a_tag_leads_to_stays(hub):
     stray = hub.push_blob(b"stray")
     before = blob_files(hub)
     preview = hub.collector(later()).preview()
-    assert (preview.links, preview.blobs) == (1, 0)
     found = hub.collect(3)
+    assert preview == found
     assert (found.manifests, found.links, found.blobs, found.size_bytes) == (0, 1, 1, 5)
     assert blob_files(hub) == before - {stray} == set(states(hub))
     assert hub.has_blob(b"kept")
@@ -68,8 +68,9 @@ def test_untagged_images_go_whole_and_only_if_asked(hub):
     kept = hub.collect(1.5, untagged_s=0)
     assert kept.manifests == 0
     assert hub.get(f"/v2/team/app/manifests/{digest}").status == 200
-    assert hub.collector(later()).preview().manifests == 1
+    preview = hub.collector(later()).preview()
     found = hub.collect(1.5)
+    assert preview == found
     assert (found.manifests, found.blobs) == (1, 1)
     assert hub.get(f"/v2/team/app/manifests/{digest}").status == 404
     assert hub.has_blob(b"new layer")
