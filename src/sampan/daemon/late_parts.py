@@ -44,6 +44,7 @@ from sampan.engine.volume_copies import VolumeCopier
 from sampan.recorder.recorder import Recorder
 from sampan.recorder.routes import RecorderRouter
 from sampan.recorder.settings import parse_recording
+from sampan.recorder.swarm_leader import LeaderWatch
 from sampan.registry.client import Registries
 from sampan.registry.login import RegistryLogins
 from sampan.server.routers.backups import make_backup_routes
@@ -103,6 +104,8 @@ async def make_late_parts(
     await pauses.end_visible(results.folder / "paused.json")
     advise_on_firewall(core)
     recorder = _start_recorder(core, parts, containers, coverage)
+    leader = LeaderWatch(swarm.is_leaderless, recorder.recorder.problems.open)
+    core.events.watches.append(leader.make_watch())
     networks = _make_networks(core, parts, swarm)
     definitions = DefinitionService(
         containers=containers.definitions,

@@ -77,6 +77,10 @@ class SwarmSeat:
         """Return this node's swarm status, as `/info` shows it."""
         return self._taken.api.standing() if self._taken else SwarmStanding()
 
+    def is_leaderless(self) -> bool:
+        """Return whether this is a manager without a leader, or a member that has yet to start."""
+        return self._taken.api.node.is_leaderless() if self._taken else self.is_member
+
     async def settle(self) -> None:
         """Wait until the swarm's commands work, if this is a manager that has just started."""
         if self._taken is not None:

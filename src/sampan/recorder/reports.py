@@ -56,6 +56,7 @@ async def report_status(recorder: Recorder, coverage: BackupCoverage) -> EngineS
     recent: list[RecordedFact] = []
     failure = recorder.journal.failure
     advice = [Advice(f"Nothing is being recorded: {failure}")] if failure else []
+    advice += _advise_on_swarm(recorder)
     with suppress(Unavailable):
         recent, failed = await recorder.workers.run(_read_recent, recorder.open_stories())
         members = facts.group_by_subject(containers if failed else ())
@@ -82,6 +83,17 @@ async def report_status(recorder: Recorder, coverage: BackupCoverage) -> EngineS
         IsBackupKnown=bool(backups and backups.is_known),
         Machine=await recorder.workers.run(describe_machine, recorder.disks.describe()),
     )
+
+
+def _advise_on_swarm(recorder: Recorder) -> list[Advice]:
+    """Name the swarm's faults that are too young to be problems."""
+    judges = recorder.events.swarm_judges
+    faults = judges[-1]().values() if judges else ()
+    return [
+        Advice(f"A problem if it lasts: {add_text(fault).Text}", fault.Command)
+        for fault in faults
+        if fault and fault.Subject not in recorder.problems.open
+    ]
 
 
 async def _describe_backups(coverage: BackupCoverage) -> BackupStatus | None:

@@ -255,6 +255,11 @@ class SwarmNode:
         manager = self._member.manager if self._member else None
         return manager.states() if manager else {}
 
+    def is_leaderless(self) -> bool:
+        """Return whether this is a manager that knows of no leader."""
+        is_manager = self._member is not None and self._member.role == "manager"
+        return is_manager and not any(state.leads for state in self.manager_states().values())
+
     def standing(self) -> SwarmStanding:
         """Return the swarm's part of /info, without the cluster."""
         if self._identity is None:

@@ -1,0 +1,32 @@
+"""A swarm's faults that no leader has made a problem of."""
+
+from unittest.mock import AsyncMock
+
+from sampan.recorder import swarm_leader
+from sampan.recorder.reports import report_status
+from sampan.wire.recorder.records import RecordedFact
+from unit.recorder.recorders import open_recorder
+
+
+async def test_a_lasting_lack_of_a_leader_is_a_problem(shared, monkeypatch):
+    is_leaderless = True
+    async with open_recorder(shared) as recorder:
+        watch = swarm_leader.LeaderWatch(lambda: is_leaderless, recorder.problems.open)
+        recorder.events.watches.append(watch.make_watch())
+        await recorder.refresh()
+        assert not recorder.problems.open, "an election takes a moment"
+        for lasting_s in (0, 75):  # an open problem stays, as after a restart
+            monkeypatch.setattr(swarm_leader, "LASTING_S", lasting_s)
+            await recorder.refresh()
+            assert "the swarm" in recorder.problems.open
+        is_leaderless = False
+        await recorder.refresh()
+        assert not recorder.problems.open
+
+
+async def test_status_names_a_fault_before_it_is_a_problem(shared):
+    fault = RecordedFact(Subject="node two", Kind="swarm", Time=1, What="went down")
+    async with open_recorder(shared) as recorder:
+        recorder.events.swarm_judges.append(lambda: {"node one": None, "node two": fault})
+        status = await report_status(recorder, AsyncMock(describe=AsyncMock(return_value=None)))
+    assert "node two went down" in status.Advice[0].Text
