@@ -155,3 +155,14 @@ def test_an_owner_and_its_sharer_are_updated_together(engine, registry):
     wanted = read("vpn")
     assert wanted.startswith("echo two")
     eventually(lambda: time.sleep(0.3) or read("app") == wanted)
+
+
+def test_an_owner_need_not_listen_on_the_ports_of_its_sharers(engine, registry):
+    image = registry.release("tunnel:latest", "one")
+    run(engine, "tunnel", image, update="digest", **{"update.timeout": "1s"})
+    shared = ("--network", "container:tunnel", *QUICK)
+    script = "httpd -p 9091; echo listening; exec sleep 600"
+    engine.sampan("run", "-d", "--name", "site", *shared, BUSYBOX, "sh", "-c", script)
+    await_word(engine, "site", "listening")
+    registry.release("tunnel:latest", "two")
+    await_word(engine, "tunnel", "two")

@@ -158,7 +158,8 @@ class Succession(Struct, frozen=True):
     a retired container's time for its connections. A successor has the name of its `snapshot`, the
     ports that the old container `listened` on once it only has to get ready, and when it is undone
     the `outcomes` for its data. `called_off` means that a user has stopped the service.
-    `is_prepared` means that a hook has run with the data before the update.
+    `is_prepared` means that a hook has run with the data before the update. `shared_ports` are
+    those of the containers that use the old one's network, and follow only after the update.
     """
 
     role: str
@@ -173,6 +174,7 @@ class Succession(Struct, frozen=True):
     outcomes: tuple[DataOutcome, ...] | None = None  # None: an earlier version wrote a `report`
     report: str = ""
     is_prepared: bool = False
+    shared_ports: tuple[int, ...] = ()
 
     @property
     def is_beside(self) -> bool:

@@ -132,10 +132,12 @@ async def ask_container(
 
 async def find_check_failure(container: Container, workers: Workers) -> str:
     """Return how the path that a running container's label names fails; "" if it has none or
-    answers well. With several domains, the first is asked.
+    answers well. With several domains, the first is asked. A successor isn't asked on the port
+    of a container that has yet to join its network.
     """
     routes = [route for route in list_checked_routes(container) if route.check]
-    if not routes:
+    shared_ports = container.succession.shared_ports if container.succession else ()
+    if not routes or routes[0].port in shared_ports:
         return ""
     answer = await ask_container(container, routes[0], routes[0].check, ANSWER_S, workers)
     if answer.passes_check:

@@ -6,6 +6,7 @@ from collections.abc import Callable, Collection, Iterator
 from contextlib import suppress
 from pathlib import Path
 
+from sampan.engine.containers.create.validate import parse_container_mode
 from sampan.engine.containers.features import Features, list_all_requests
 from sampan.engine.containers.record import HEALTH_HEALTHY, UNSTARTED, Container
 from sampan.engine.containers.registry import ContainerRegistry
@@ -81,6 +82,14 @@ class ReadinessWatch(ContainerVerb, kw_only=True):
             await asyncio.sleep(LOOK_S)
             check_wanted(new.id, self.registry)
 
+    async def list_shared_ports(self, stopped: Container) -> frozenset[int]:
+        """Return the ports on which other containers still listen in a stopped one's network."""
+        ports: frozenset[int] = frozenset()
+        for other in self.registry.list_all():
+            if parse_container_mode(other.host.NetworkMode) in {stopped.id, stopped.name}:
+                ports |= await self.workers.run(list_listening, other.state.pid)
+        return ports
+
     async def await_ready(self, container: Container, successor: Container | None = None) -> None:
         """Wait until a container is healthy, or else listens and has stayed up.
 
@@ -142,6 +151,7 @@ class ReadinessWatch(ContainerVerb, kw_only=True):
         listened = new.part.listened or ()
         formers = list_routes(old) if old else []
         excused = {route.port for route in formers if route.port not in listened}
+        excused.update(new.part.shared_ports)
         routes = [route for route in list_routes(new) if route.port not in excused]
         # Under gVisor or Kata no listener can be seen. On the host, Caddy also reaches loopback.
         if routes and listened and new.host.NetworkMode != HOST:

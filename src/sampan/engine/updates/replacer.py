@@ -241,7 +241,8 @@ class Replacer(ContainerVerb, kw_only=True):
 
     async def _start(self, old: Container, new: Container, options: ReplaceOptions) -> None:
         """Start the successor; if need be, stop the old container and save its data first."""
-        listened = tuple(await self.workers.run(list_listening, old.state.pid))
+        listened = await self.workers.run(list_listening, old.state.pid)
+        shared: frozenset[int] = frozenset()
         await self._await_earlier_versions(old, new)
 
         @asynccontextmanager
@@ -256,10 +257,11 @@ class Replacer(ContainerVerb, kw_only=True):
             await self.watch.data.save_own(
                 new, stopped(), lambda _: check_wanted(new.id, self.registry)
             )
+            shared = await self.watch.list_shared_ports(old)
         await self.watch.await_unpaused(new)
         await self.starter.start(new.id)
         await options.listener("started", new, "")
-        await self.registry.update(new.id, partial(_mark_started, listened=listened))
+        await self.registry.update(new.id, partial(_mark_started, listened=listened, shared=shared))
         await pass_point(StoppingPoint.ON_TRIAL)
 
     async def _await_ready(self, new: Container) -> None:
@@ -363,8 +365,9 @@ async def _settle(work: Awaitable[object]) -> None:
         await work
 
 
-def _mark_started(new: Container, *, listened: tuple[int, ...]) -> Container:
-    return replace(new, succession=replace(new.part, listened=listened))
+def _mark_started(new: Container, *, listened: frozenset[int], shared: frozenset[int]) -> Container:
+    part = replace(new.part, listened=tuple(listened - shared), shared_ports=tuple(shared))
+    return replace(new, succession=part)
 
 
 def _relink(parent: Container, *, old: ContainerId, new: ContainerId) -> Container:
