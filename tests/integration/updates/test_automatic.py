@@ -166,3 +166,18 @@ def test_an_owner_need_not_listen_on_the_ports_of_its_sharers(engine, registry):
     await_word(engine, "site", "listening")
     registry.release("tunnel:latest", "two")
     await_word(engine, "tunnel", "two")
+
+
+def test_a_volume_stays_when_the_new_image_no_longer_declares_it(engine, registry):
+    image = f"{registry.host}/store:1.0.0"
+    engine.sampan("create", "--name", "base", registry.release("store:0.1.0", "one"))
+    engine.sampan("commit", "-c", "VOLUME /data", "base", image)
+    registry.release("store:1.0.1", "two")
+    labels = ("-l", "org.sampan.update=patch", *QUICK)
+    engine.sampan("create", "--name", "store", *labels, image, "sh", "/main")
+    mounts = "{{range .Mounts}}{{.Name}}:{{.Destination}}{{end}}"
+    before = inspect(engine, "store", mounts)
+    assert before.endswith(":/data")
+    engine.sampan("start", "store")
+    await_word(engine, "store", "two")
+    assert inspect(engine, "store", mounts) == before

@@ -32,6 +32,7 @@ from sampan.errors import Conflict, NotModified, SampanError
 from sampan.lib.labels import COMPOSE, UPDATE, UPDATE_SETTING
 from sampan.oci.digest import Digest
 from sampan.oci.reference import parse_reference
+from sampan.wire.containers import CreateRequest
 from sampan.wire.replacement import AUTO_UPDATE
 
 RECONNECTED_S = 120.0  # for a container whose network's owner has just been replaced
@@ -168,8 +169,18 @@ class Installer(ContainerVerb, kw_only=True):
         is_reconnecting = container.share is not None and container.share.reconnecting
         return self.registry.find(owner) is not None and not is_reconnecting
 
+    async def _keep_volumes(self, former: ContainerDefinition, release: Release) -> CreateRequest:
+        """Return a container's request, with the volumes that only its old image declares."""
+        image = await self.workers.run(self.replacer.creator.images.get, release.image_id)
+        declared = image.spec.config.Volumes or {}
+        present = self.registry.get(former.Id).config.Volumes or {}
+        kept = {path: value for path, value in present.items() if path not in declared}
+        if not kept:
+            return former.Request
+        return replace(former.Request, Volumes=kept | (former.Request.Volumes or {}))
+
     async def _replace(self, former: ContainerDefinition, release: Release) -> Container:
-        request = former.Request
+        request = await self._keep_volumes(former, release)
         labels = dict(request.Labels or {})
         present = parse_reference(request.Image).with_default_tag()
         if release.tag != present.tag:
