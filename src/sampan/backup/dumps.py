@@ -69,6 +69,11 @@ exec mongodump --archive "$@" <<END  # with a user but no password, it reads one
 $value
 END"""
 _SQLITE = "exec sqlite3 -readonly -bail -cmd '.timeout 60000' {} .dump"
+# Without pipefail, `pg_dump | gzip` succeeds whenever gzip does. Debian 12's sh lacks the option.
+_PIPE = """script={}
+if (set -o pipefail) 2>/dev/null; then set -o pipefail
+elif command -v bash >/dev/null; then exec bash --posix -O xpg_echo -o pipefail -c "$script"; fi
+eval "$script" """
 PRESETS = {"mysql": _MYSQL, "mariadb": _MYSQL, "postgres": _POSTGRES, "mongodb": _MONGODB}
 
 
@@ -80,7 +85,9 @@ def render_command(label: str) -> str:
     """Return the shell command for a label: a preset, `sqlite:FILE`, or a command of its own."""
     if label.startswith("sqlite:"):
         return _SQLITE.format(shlex.quote(label.removeprefix("sqlite:")))
-    return _READ + PRESETS[label] if label in PRESETS else label
+    if label in PRESETS:
+        return _READ + PRESETS[label]
+    return _PIPE.format(shlex.quote(label)) if "|" in label else label
 
 
 def read_dump(

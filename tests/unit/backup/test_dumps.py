@@ -39,3 +39,11 @@ def test_a_password_is_passed_on_unseen(tmp_path, preset, name, others, argument
         arguments, password = told.decode().splitlines()[-2:]
         assert (argument in arguments.split(), "password" in arguments) == (True, False)
         assert password == SECRET
+
+
+@pytest.mark.parametrize("shell", ["sh", "bash"])
+@pytest.mark.parametrize("status", [0, 3])
+def test_a_pipe_fails_if_its_first_program_does(shell, status):
+    command = render_command(f"(echo 'a row'; exit {status}) | cat")
+    ended = subprocess.run([shell, "-c", command], capture_output=True, check=False)
+    assert (ended.returncode, ended.stdout, ended.stderr) == (status, b"a row\n", b"")
