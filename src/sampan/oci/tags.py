@@ -37,7 +37,9 @@ def compile_rule(rule: str, tag: str) -> re.Pattern[str] | None:
         return None
     if rule in _FIXED_NUMBERS:
         if (version := _VERSION.fullmatch(tag)) is None:
-            raise InvalidArgument(f"{UPDATE}={rule} needs a tag like 1.2.3, not {tag}")
+            raise InvalidArgument(
+                f"{UPDATE}={rule} needs a tag like 1.2.3, not {tag}: use digest or /REGEX/"
+            )
         numbers = _write_numbers(version, _FIXED_NUMBERS[rule])
         if version[3]:  # later candidates of this version, and releases
             numbers = f"(?:{numbers}|{version[1]}{re.escape(version[2])}{_STAGE})"
