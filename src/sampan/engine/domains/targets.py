@@ -9,6 +9,7 @@ So neither an update nor a restart touches Caddy, whose reload would cut all Web
 Caddy learns from `ways.py` which slots to use.
 """
 
+import re
 import zlib
 from collections.abc import Callable, Sequence
 from contextlib import suppress
@@ -110,8 +111,10 @@ def _list_warnings(container: Container) -> list[str]:
         warnings.append(f"label {DOMAIN} needs Caddy; {CADDY.hint()}")
     policy = container.host.RestartPolicy
     if container.kind.is_saved and (not policy or policy.Name in {"", "no"}):
+        # Compose puts the id of a container before the name of its replacement, for a moment.
+        name = re.sub(r"^[0-9a-f]{12}_", "", container.known_name)
         warnings.append(
-            f"{container.known_name} has no restart policy, so its site stays down after a reboot:"
+            f"{name} has no restart policy, so its site stays down after a reboot:"
             " add `restart: unless-stopped`"
         )
     return warnings
