@@ -28,7 +28,7 @@ SERVICES = {  # a page that has the text gets the service
     "ssh://": "ssh",
     "sftp:": "ssh",
 }
-_HOSTS = "www shop admin smtp chat monitor hub s3 registry storage server"
+_HOSTS = "www shop staging admin smtp chat monitor hub s3 registry storage server"
 _NAMES = ["example.com", *(f"{host}.example.com" for host in _HOSTS.split())]
 _LAPTOP = "mount --rbind laptop /mnt; mount -t tmpfs tmpfs /run; export HOME=/mnt/ann"
 
