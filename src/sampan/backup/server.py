@@ -86,14 +86,19 @@ def list_swarm_gaps(client: Client, trees: list[SavedTree]) -> list[str]:
 def check_guards(index: BackupIndex, engine: EngineData) -> None:
     """Raise Conflict if the saved engine had a guarding setting that this one lacks."""
     saved = index.server.guards
-    lacking = [f'"{key}": "{saved[key]}"' for key in saved if key not in engine.server.guards]
+    lacking = [_render_setting(key, saved[key]) for key in saved if key not in engine.server.guards]
     if lacking:
         raise Conflict(
             "no data was restored, and nothing started: the saved engine had "
-            f"{' and '.join(lacking)}, and this one hasn't",
+            f"{', '.join(lacking)}, and this one hasn't",
             hint=f"put that into {engine.server.config_file} and restart the engine, "
             "or restore with --unguarded",
         )
+
+
+def _render_setting(key: str, value: str) -> str:
+    """Return a setting as daemon.json spells it."""
+    return f'"{key}": {value}' if value in ("true", "false") else f'"{key}": "{value}"'
 
 
 def adopt_site_files(index: BackupIndex, folder: str) -> None:

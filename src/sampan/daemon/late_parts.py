@@ -154,11 +154,7 @@ def _make_networks(core: Core, parts: Mechanisms, swarm: SwarmSeat) -> LocalNetw
 def _make_coverage(
     core: Core, parts: Mechanisms, results: BackupResults, jobs: JobStore, domains: DomainWiring
 ) -> BackupCoverage:
-    guards = {}
-    if core.config.publish_mode == "firewall":
-        guards["publish-mode"] = "firewall"
-    if core.config.userns_remap:
-        guards["userns-remap"] = core.config.userns_remap
+    guards = _list_guards(core.config)
     coverage = BackupCoverage(
         results=results,
         volumes=parts.volumes,
@@ -167,6 +163,24 @@ def _make_coverage(
     )
     core.events.advisers.append(coverage.advise)
     return coverage
+
+
+def _list_guards(config: DaemonConfig) -> dict[str, str]:
+    """Return the settings that keep somebody out and that no container's own settings repeat."""
+    guards = {}
+    if config.publish_mode == "firewall":
+        guards["publish-mode"] = "firewall"
+    if config.userns_remap:
+        guards["userns-remap"] = config.userns_remap
+    if config.ip not in ("", "0.0.0.0", "::"):
+        guards["ip"] = config.ip
+    if not config.icc:
+        guards["icc"] = "false"
+    if config.no_new_privileges:
+        guards["no-new-privileges"] = "true"
+    if config.seccomp_profile not in ("", "builtin", "unconfined"):
+        guards["seccomp-profile"] = config.seccomp_profile
+    return guards
 
 
 def _start_recorder(

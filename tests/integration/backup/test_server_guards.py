@@ -14,7 +14,8 @@ def test_a_restore_waits_for_a_guarding_setting_and_for_a_site_s_file(tmp_path):
     source = make_repository(tmp_path)
     config = tmp_path / "etc/daemon.json"
     site = config.with_name("domains") / "Shop.internal.caddy"
-    write_files(tmp_path, {config: '{"publish-mode": "firewall"}', site: "respond 401"})
+    guards = '"publish-mode": "firewall", "ip": "127.0.0.1", "icc": false'
+    write_files(tmp_path, {config: "{" + guards + "}", site: "respond 401"})
     with Server("--config-file", str(config)).running() as server:
         server.start_idle("shop", "-l", "org.sampan.domain=shop.internal:80/api")
         server.start_idle("other")
@@ -24,7 +25,7 @@ def test_a_restore_waits_for_a_guarding_setting_and_for_a_site_s_file(tmp_path):
         config.write_text("{}")
         server.restart()
 
-        assert 'the saved engine had "publish-mode": "firewall"' in refuse(server.sampan, "restore")
+        assert f"the saved engine had {guards}" in refuse(server.sampan, "restore")
         assert list_states(server) == {}
         assert config.read_text() == "{}"
         assert "firewall" in (server.home / "data/backup/daemon.json").read_text()

@@ -286,6 +286,6 @@ RESTORE = Command(
         Flag("--replace", "Replace existing data, and keep it aside"),
         Flag("--dump string", "Write the database dump of this container to STDOUT"),
         Flag("--swarm", "Restore only a manager's snapshot and keys of its swarm"),
-        Flag("--unguarded", "Restore although this engine lacks publish-mode or userns-remap"),
+        Flag("--unguarded", "Restore although this engine lacks a guard such as publish-mode"),
     ),
 )
