@@ -270,3 +270,19 @@ def test_two_versions_of_replicas_never_write_to_one_volume(engine, registry, tm
     eventually(lambda: is_settled("up to date"))
     written = (tmp_path / "all").read_text().split()
     assert written == sorted(written)
+
+
+def test_a_rollback_names_the_guard_that_it_takes_back(engine, tmp_path):
+    for level in ("restart", "discover"):
+        proxy = {
+            "image": BUSYBOX,
+            "command": "sleep 600",
+            "stop_signal": "KILL",
+            "network_mode": "none",
+            "volumes": ["/var/run/docker.sock:/var/run/docker.sock"],
+            "labels": {"org.sampan.socket": level},
+        }
+        words = write_project(tmp_path, {"proxy": proxy})
+        engine.sampan(*words, "up", "-d")
+    planned = engine.sampan(*words, "--dry-run", "rollback", check=False)
+    assert "p-proxy-1 loses a guard: its socket" in planned.stderr

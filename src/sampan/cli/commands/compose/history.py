@@ -8,6 +8,7 @@ from sampan.cli.human import format_date, shorten_id
 from sampan.cli.output import Columns, Listing
 from sampan.compose.api import Json
 from sampan.compose.apply.rollback import Rollback, group_by_service
+from sampan.compose.plan.guards import list_reopened_ports, list_weakened_labels
 from sampan.lib.text.flags import Flag, Flags
 
 _COLUMNS: Columns = {
@@ -47,9 +48,22 @@ def run_compose_history(context: ComposeContext, _flags: Flags, names: list[str]
     context.cli.out(listing.text(rows))
 
 
+def _warn_of_lost_guards(context: ComposeContext, rollback: Rollback) -> None:
+    for container in rollback.replaced:
+        former = rollback.versions[container.service]["Config"]
+        host = context.api.inspect_container(container.id)["HostConfig"]
+        losses = list_weakened_labels(container.labels, former["Labels"])
+        losses += list_reopened_ports(
+            host.get("PortBindings") or {}, former["HostConfig"].get("PortBindings") or {}
+        )
+        for loss in losses:
+            context.warn(f"{container.name} loses a guard: {loss}")
+
+
 def run_compose_rollback(context: ComposeContext, flags: Flags, names: list[str]) -> int:
     name, project = context.project_name(), context.project_if_any()
     rollback = Rollback(context.api, name, names, with_data=flags.on("with-data"))
+    _warn_of_lost_guards(context, rollback)
     for place, snapshot in rollback.return_data(dry_run=context.dry_run).items():
         if snapshot:
             context.say(f"restore {place}: back to the snapshot {snapshot}")
