@@ -10,6 +10,8 @@ from sampan.errors import AlreadyExists, Conflict
 from sampan.hub.accounts.names import OFFICIAL, check_namespace
 from sampan.hub.accounts.permissions import OrgRole
 from sampan.hub.accounts.schema import hub_defaults, organisation_members, organisations
+from sampan.hub.copying.names import parse_place
+from sampan.hub.copying.schema import copies
 from sampan.hub.db.schema import ORGANISATION, namespaces, repositories
 
 
@@ -22,6 +24,14 @@ class OwnsRepositories(Conflict):
     def __init__(self, name: str, count: int) -> None:
         what = "repository" if count == 1 else "repositories"
         super().__init__(f"{name} still owns {count} {what}", hint="transfer or remove them first")
+
+
+class NamedByCopy(Conflict):
+    def __init__(self, name: str, copy: str) -> None:
+        super().__init__(
+            f"the copy {copy} uses the name {name}, and would serve whoever takes it next",
+            hint="an administrator must remove that copy first",
+        )
 
 
 class LastOwner(Conflict):
@@ -55,11 +65,15 @@ def _adopt(connection: Connection, namespace_id: int, name: str, kind: str) -> i
 
 
 def check_empty(connection: Connection, name: str, namespace_id: int) -> None:
-    """Raises OwnsRepositories."""
+    """Raises OwnsRepositories, NamedByCopy."""
     mine = (repositories.c.namespace_id == namespace_id) & ~repositories.c.is_pending
     shown = select(func.count()).select_from(repositories).where(mine)
     if count := connection.execute(shown).scalar_one():
         raise OwnsRepositories(name, count)
+    for rule in connection.execute(select(copies.c.name, copies.c.source, copies.c.target)).all():
+        sides = map(parse_place, (rule.source, rule.target))
+        if any(side.is_here and side.name.startswith(f"{name}/") for side in sides):
+            raise NamedByCopy(name, rule.name)
 
 
 def remove_namespace(connection: Connection, namespace_id: int) -> None:

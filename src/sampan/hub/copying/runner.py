@@ -22,6 +22,7 @@ from sampan.hub.copying.names import CopySide, is_tag_wanted
 from sampan.hub.copying.rules import CopyRule
 from sampan.hub.db.engine import HubDatabase
 from sampan.hub.db.schema import namespaces, repositories, tags
+from sampan.hub.v2.repositories import find_id
 from sampan.lib.concurrency.tasks import TaskGroup, repeat
 from sampan.lib.concurrency.workers import Workers
 from sampan.lib.log import fields
@@ -238,6 +239,9 @@ def _has_moved(connection: Connection, rule: CopyRule) -> bool:
         .join(namespaces, namespaces.c.id == repositories.c.namespace_id)
         .where(tags.c.pushed_ns > rule.begun_ns, repositories.c.updated_ns > rule.begun_ns)
     )
+    if not rule.source.is_pattern:  # as the copy's pull finds it, also by a former name
+        query = query.where(repositories.c.id == find_id(connection, rule.source.name))
+        return any(is_tag_wanted(rule.tags, tag) for _, tag in connection.execute(query))
     return any(
         rule.source.match(name) is not None and is_tag_wanted(rule.tags, tag)
         for name, tag in connection.execute(query)

@@ -10,13 +10,16 @@ from unittest.mock import patch
 import pytest
 from sqlalchemy import text
 
+from sampan.errors import Conflict
+from sampan.hub.accounts.ownership import check_empty, claim_name
 from sampan.hub.automation_setup import make_copies
 from sampan.hub.commands.copies import copy_entry
 from sampan.hub.copying import rules, runner
+from sampan.hub.db.schema import ORGANISATION
 from sampan.lib.concurrency.tasks import TaskGroup
 from unit.hub.running import INDEX, MANIFEST, descriptor, digest_of, index_of
 from unit.hub.servers import wait_until
-from unit.hub.whole import PASSWORD, Visitor, WholeHub
+from unit.hub.whole import PASSWORD, Tool, Visitor, WholeHub
 
 
 @pytest.fixture(scope="module")
@@ -117,6 +120,11 @@ def test_a_push_begins_a_copy(hubs):
     run_due(ours)
     assert get_digest(other, "crew/live", "1") == image
 
+    assert Tool(ours, "crew").patch("/v2/repositories/crew/live", name="renamed").status == 200
+    image, _ = ours.push("crew/renamed", "2", who="crew", layer=b"renamed")
+    run_due(ours)
+    assert get_digest(other, "crew/live", "2") == image
+
 
 def test_a_wrong_password_is_told(hubs):
     ours, other = hubs
@@ -191,3 +199,17 @@ def test_a_registry_that_stalls_delays_no_other_copy(hubs):
         wait_until(lambda: read_rule(ours, "quick").state == "done")
         assert read_rule(ours, "stalled").state == "copying"
         running.cancel()
+
+
+@pytest.mark.parametrize(
+    ("owner", "source", "target"),
+    [("inward", "reg.example/app", "inward/app"), ("outward", "outward/*", "reg.example/*")],
+)
+def test_a_name_that_a_copy_uses_is_not_freed_for_strangers(hubs, owner, source, target):
+    ours, _ = hubs
+    namespace_id = ours.write(claim_name, owner, ORGANISATION)
+    ours.write(rules.add, rules.NewCopyRule(name="rule", source=source, target=target), "captain")
+    with pytest.raises(Conflict, match="the copy rule"):
+        ours.read(check_empty, owner, namespace_id)
+    ours.write(rules.remove, "rule")
+    ours.read(check_empty, owner, namespace_id)
