@@ -7,9 +7,9 @@ from sampan.engine.events import EventLog
 from sampan.lib.labels import ALERTS, read_labels
 from sampan.recorder.facts import SWARM_FAULT, clean, make_command
 from sampan.swarm.membership.routes import LEFT
-from sampan.swarm.model import Node, Service, Task
+from sampan.swarm.model import Node, Service
 from sampan.swarm.orchestrator.policies import JOBS, get_mode
-from sampan.swarm.orchestrator.tasks import DRAIN
+from sampan.swarm.orchestrator.tasks import DRAIN, is_dirty
 from sampan.swarm.states import NodeState, TaskState
 from sampan.swarm.store.interface import Store
 from sampan.wire.recorder.records import RecordedFact
@@ -73,18 +73,19 @@ def list_faults(store: Store) -> dict[str, RecordedFact | None]:
         name = service.spec.Name
         found[name] = None
         is_watched = get_mode(service.spec) not in JOBS and _read_switch(service) != "false"
-        if is_watched and (detail := _explain_lack(service, store.tables.tasks_of(service.id))):
+        if is_watched and (detail := _explain_lack(service, store)):
             command = make_command("service ps --no-trunc", name)
             found[name] = fault(Subject=name, What="lacked tasks", Detail=detail, Command=command)
     return found
 
 
-def _explain_lack(service: Service, tasks: list[Task]) -> str:
+def _explain_lack(service: Service, store: Store) -> str:
     """Return how many tasks a service has, if they are too few and the rest isn't on its way."""
+    tasks = store.tables.tasks_of(service.id)
     wanted = [one for one in tasks if one.desired_state <= TaskState.RUNNING]
     replicated = service.spec.Mode.Replicated
     desired = (replicated.Replicas or 0) if replicated else len(wanted)
-    current = [one for one in tasks if one.spec_version == service.spec_version]
+    current = [task for task in tasks if not is_dirty(service, task, store.tables)]
     oldest_ns = time.time_ns() - _RECENT_NS
     recent = [
         one

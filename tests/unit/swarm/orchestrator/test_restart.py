@@ -3,10 +3,12 @@ from itertools import pairwise
 
 import pytest
 
+from sampan.recorder.swarm_faults import list_faults
+from sampan.swarm.model import Service
 from sampan.swarm.orchestrator.restart import may_restart
 from sampan.swarm.states import NodeState, TaskState
 from sampan.swarm.store.interface import Remove
-from simulation.objects import task
+from simulation.objects import change, make_store, spec, task
 from simulation.virtual import NANOS, until
 
 
@@ -117,3 +119,12 @@ async def test_tasks_of_a_removed_node_are_orphaned_and_replaced(swarm):
     await until(lambda: web.loads[swarm.nodes[1]] == 2)
     [orphan] = web.tasks(TaskState.ORPHANED)
     assert orphan.status.message == "Task belonged to a node that has been deleted"
+
+
+async def test_a_completed_task_that_an_update_keeps_is_no_lack():
+    done = task(state=TaskState.COMPLETE, desired=TaskState.SHUTDOWN, image="app:1", spec_version=1)
+    service = Service(id=done.service_id, spec=spec(image="app:1"), spec_version=2)
+    store = await make_store(service, done)
+    assert list_faults(store) == {"web": None}
+    await change(store, service, spec=spec(image="app:2"), spec_version=3)
+    assert list_faults(store)["web"].What == "lacked tasks"
