@@ -94,7 +94,7 @@ async def check_receiver(receiver: AlertReceiver) -> None:
         raise InvalidArgument(f"mail needs a server to send it: write {MAIL_FORM}")
     if "://" not in url or not url.isprintable() or " " in url:
         raise InvalidArgument(
-            "a receiver is a URL without spaces, such as https://example.com/hook"
+            "a receiver is a URL without spaces (write %20), such as https://example.com/hook"
         )
     if receiver.kind == "apprise":
         status, said = await _run_apprise(url, "", "--dry-run")
