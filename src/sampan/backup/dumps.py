@@ -4,11 +4,12 @@ A dump's process is noted in the job's folder, so that it can be ended after a k
 """
 
 import os
+import re
 import shlex
 import signal
 import threading
 import time
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from contextlib import suppress
 from pathlib import Path
 
@@ -16,13 +17,17 @@ import msgspec
 
 from sampan.client.api import Client
 from sampan.engine.backups.model import read_record, write_record
+from sampan.engine.backups.sources import DataUser
+from sampan.engine.containers.kinds import PASSING, TASK, choose_kind
 from sampan.errors import Unavailable
 from sampan.lib.go.goduration import parse_duration_ns
+from sampan.lib.labels import BACKUP, BACKUP_DUMP, TASK_LABEL
 from sampan.linux.pidfd import read_start_tick
 from sampan.wire.execs import ExecInspect
 from sampan.wire.stdcopy import Demultiplexer, Stream
 
 _NOTE = "dump.json"
+_SLOT = r"(\d+|[0-9a-z]{25})"  # a global service has the node's id there
 _ROUNDS = 20  # of ending a dump's last descendants, before its first process
 
 # `get` sets `value` to the first of the variables that is set, or to the file that NAME_FILE names.
@@ -79,6 +84,38 @@ PRESETS = {"mysql": _MYSQL, "mariadb": _MYSQL, "postgres": _POSTGRES, "mongodb":
 
 class DumpFailed(Unavailable):
     """The dump's command has failed, or has taken too long."""
+
+
+class PlannedDump(msgspec.Struct, frozen=True):
+    """The container in which a dump runs, and the value of its label."""
+
+    container: str
+    label: str
+
+
+def plan_passing_dumps(users: list[DataUser]) -> dict[str, PlannedDump]:
+    """Return by name the dumps of tasks and `--rm` containers, whose definitions aren't saved.
+
+    A task's dump is named SERVICE.SLOT, so that it keeps its name when the task is replaced.
+    """
+    dumps = {}
+    for user in users:
+        label = user.labels.get(BACKUP_DUMP)
+        if not label or not user.is_running or user.labels.get(BACKUP) == "false":
+            continue
+        kind = choose_kind(user.labels, removes_itself=user.is_passing)
+        if kind is TASK:
+            name = user.name.removesuffix(f".{user.labels[TASK_LABEL]}")
+            dumps[name] = PlannedDump(user.name, label)
+        elif kind is PASSING:
+            dumps[user.name] = PlannedDump(user.name, label)
+    return dumps
+
+
+def find_service_dump(names: Collection[str], service: str) -> str | None:
+    """Return the name of the dump of a swarm's service, if it has exactly one."""
+    matches = [name for name in names if re.fullmatch(rf"{re.escape(service)}\.{_SLOT}", name)]
+    return matches[0] if len(matches) == 1 else None
 
 
 def render_command(label: str) -> str:

@@ -19,6 +19,7 @@ import msgspec
 from msgspec.structs import replace
 
 from sampan.backup import listing
+from sampan.backup.dumps import find_service_dump
 from sampan.backup.files import FileRestorer
 from sampan.backup.first_release import convert_objects
 from sampan.backup.model import BackupIndex
@@ -193,6 +194,8 @@ class BackupJob:
         name = self._request.target
         if name not in index.dumps and (container := find_container(index, name)):
             name = container.Name
+        elif name not in index.dumps:
+            name = find_service_dump(index.dumps, name) or name
         if name not in index.dumps:
             hint = f"it has those of {', '.join(index.dumps)}" if index.dumps else ""
             raise NotFound(f"backup {self._outcome.backup} has no dump of {name}", hint=hint)

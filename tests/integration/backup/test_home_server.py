@@ -211,3 +211,14 @@ def test_all_files_of_a_project_come_back(engine, tmp_path, client):
     )
     engine.sampan("restore")
     assert {name: (shop / name).read_text() for name in files} == files
+
+
+def test_tasks_and_containers_that_remove_themselves_are_dumped(engine):
+    dump = ("--stop-signal=KILL", "--network=none", "-lorg.sampan.backup.dump=echo rows")
+    task = ("-lcom.docker.swarm.task.id=abc", "-lcom.docker.swarm.service.name=shop_db")
+    engine.start_idle("shop_db.1.abc", *dump, *task)
+    engine.start_idle("unit", "--rm", *dump)
+    engine.start_idle("client", "--rm", "-lcom.docker.compose.oneoff=True", *dump)
+    said = engine.sampan("backup").stdout
+    assert sorted(re.findall(r"Dumping (\S+)", said)) == ["shop_db.1", "unit"]
+    assert engine.sampan("restore", "--dump", "shop_db").stdout == "rows\n"

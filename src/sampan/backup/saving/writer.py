@@ -15,7 +15,7 @@ import msgspec
 from msgspec.structs import replace
 
 from sampan.backup import retention
-from sampan.backup.dumps import read_dump
+from sampan.backup.dumps import PlannedDump, plan_passing_dumps, read_dump
 from sampan.backup.groups import plan_index, warn_of_gaps
 from sampan.backup.model import SavedGroup
 from sampan.backup.output import send
@@ -56,6 +56,7 @@ class BackupWriter:
         renew_swarm_snapshot(session.client)
         self._task_images = list_task_images(session.client)
         engine = locate_data(session.client)
+        self._passing_dumps = plan_passing_dumps(engine.users)
         self._sources = list_sources(engine, session.settings)
         self._places = KnownPlaces(session.work.parent, engine, self._sources, settled)
         first = FirstScan()
@@ -89,16 +90,14 @@ class BackupWriter:
     def save(self) -> JobOutcome:
         """Make the backup, and return its outcome without the errors."""
         session, index = self._session, self._index
-        labels = {name: read_labels(one.Request.Labels) for name, one in self._containers.items()}
-        dumps = {name: one[BACKUP_DUMP] for name, one in labels.items() if one.get(BACKUP_DUMP)}
-        dumps = {name: label for name, label in dumps.items() if self._containers[name].Running}
+        dumps = self._plan_dumps()
         known = {one.facts.get("image", ""): one.short_id for one in self._earlier}
         self._steps.total = len(dumps) + 1 + len(self._list_images().keys() - known.keys())
         self._steps.total += session.settings.keep != retention.KEEP_ALL
         self._restic.unlock()
-        for name, label in dumps.items():
+        for name, dump in dumps.items():
             with session.attempt(f"the dump of {name}"):
-                self._save_dump(name, label)
+                self._save_dump(name, dump.container, dump.label)
         self._save_files()
         for image, name in self._list_images().items():
             with session.attempt(f"image {name}"):
@@ -114,14 +113,22 @@ class BackupWriter:
                 self._forget(backup)
         return outcome
 
-    def _save_dump(self, name: str, label: str) -> None:
+    def _plan_dumps(self) -> dict[str, PlannedDump]:
+        dumps = dict(self._passing_dumps)
+        for name, container in self._containers.items():
+            label = read_labels(container.Request.Labels).get(BACKUP_DUMP)
+            if label and container.Running:
+                dumps[name] = PlannedDump(name, label)
+        return dumps
+
+    def _save_dump(self, name: str, container: str, label: str) -> None:
         self._steps.begin(f"Dumping {name}")
         session = self._session
-        session.client.post("/backups/updated", [("container", name)])
-        if (status := session.read_state(name).Status) != "running":
+        session.client.post("/backups/updated", [("container", container)])
+        if (status := session.read_state(container).Status) != "running":
             send(warning=f"Warning: {name} is {status}, so only its files are saved")
             return
-        dump = read_dump(session.client, name, label, session.work, session.settings.max_dump)
+        dump = read_dump(session.client, container, label, session.work, session.settings.max_dump)
         saved = self._restic.save_stream(f"{name}.dump", self._steps.count(dump), ["sampan=dump"])
         self._index.dumps[name], self._index.dump_sizes[name] = saved.snapshot, saved.size_bytes
         if not saved.size_bytes:
