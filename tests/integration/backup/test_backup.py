@@ -12,7 +12,7 @@ import signal
 import sqlite3
 import threading
 import time
-from contextlib import closing
+from contextlib import closing, suppress
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
 
@@ -81,8 +81,12 @@ class Shop:
         return thread
 
     def find_job(self):
-        for path in Path(f"/proc/{self.engine.process.pid}/task").glob("*/children"):
-            for pid in path.read_text().split():
+        children = []
+        for path in Path(f"/proc/{self.engine.process.pid}/task").iterdir():
+            with suppress(OSError):  # the thread has ended
+                children += (path / "children").read_text().split()
+        for pid in children:
+            with suppress(OSError):
                 if b"sampan.backup.job" in Path(f"/proc/{pid}/cmdline").read_bytes():
                     return int(pid)
         raise AssertionError("no job runs")

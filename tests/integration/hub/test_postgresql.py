@@ -1,6 +1,7 @@
 """The registry on PostgreSQL: the same answers, gc beside pushes, a restarted server."""
 
 import threading
+import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 
@@ -14,7 +15,7 @@ from sampan.hub.tables import PARTS
 from sampan.hub.tidying import rules, tidier
 from sampan.hub.tidying.retention import Retention
 from sampan.lib.concurrency.workers import Workers
-from unit.hub.running import LEASE_S, RunningRegistry, digest_of, later
+from unit.hub.running import LEASE_S, RunningRegistry, digest_of
 
 
 @pytest.fixture
@@ -77,11 +78,13 @@ def test_a_tag_that_is_pushed_while_its_rule_runs_stays(hub, command, monkeypatc
 @pytest.mark.guard
 def test_pushes_beside_collections_lose_nothing(hub):
     """Every blob counts as garbage at once, but for what a push relies on at that moment."""
-    collector = hub.collector(later(1 - 2 / LEASE_S))  # leases of two seconds
+    begun_ns = [time.time_ns()] * 6  # each pusher's present push; all earlier leases are over
+    collector = hub.collector(lambda: min(begun_ns) + (LEASE_S - 1) * 10**9)
 
     def push(number: int) -> None:
         name = f"team/app{number % 2}"
         for turn in range(6):
+            begun_ns[number] = time.time_ns()
             hub.push_image(f"t{number}", f"shared {turn}".encode(), name)
             got = hub.get(f"/v2/{name}/manifests/t{number}").json
             for part in [got["config"], *got["layers"]]:
