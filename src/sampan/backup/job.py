@@ -149,7 +149,7 @@ class BackupJob:
         trees = [part for tree in trees if not tree.flaw for part in (tree, *tree.inner)]
         self._outcome = JobOutcome(saved=[tree.volume or tree.path for tree in trees])
         for backup in backups:
-            if backup.facts["problems"] == "0":
+            if not backup.problem_count:
                 run = model.BackupRun("save", "complete", parse_ns(backup.time), backup.short_id)
                 self._outcome = replace(self._outcome, last_good=run)
 

@@ -21,7 +21,7 @@ def send_backups(backups: list[ResticSnapshot], state: BackupState) -> None:
             "Volumes": int(backup.facts["volumes"]),
             "Containers": int(backup.facts["containers"]),
             "Size": int(backup.facts["size"]),
-            "Problems": int(backup.facts["problems"]),
+            "Problems": backup.problem_count,
             "Test": state.tests.get(backup.short_id, ""),
         }
         for backup in reversed(backups)

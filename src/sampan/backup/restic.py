@@ -50,16 +50,32 @@ class ResticFailed(Unavailable):
 
 
 class ResticSnapshot(Struct, dict=True):
+    """`short_id` is a snapshot's name in backups, also after restic has changed its `id`.
+
+    `lost_parts` are the snapshots that a backup's index names and the repository lacks.
+    """
+
     id: str
     short_id: str
     time: str
     hostname: str = ""
     tags: list[str] = []
+    original: str = ""  # its id before `restic copy`, `tag` or `rewrite`
+    lost_parts: frozenset[str] = frozenset()
 
     @cached_property
     def facts(self) -> dict[str, str]:
         """The values of the tags that have the form `name=value`."""
         return dict(tag.partition("=")[::2] for tag in self.tags)
+
+    @property
+    def parts(self) -> frozenset[str]:
+        """The other snapshots of the backup whose index this is."""
+        return frozenset(self.facts.get("parts", "").split("+")) - {""}
+
+    @property
+    def problem_count(self) -> int:
+        return int(self.facts["problems"]) + len(self.lost_parts)
 
 
 class ResticFile(Struct):
@@ -123,6 +139,7 @@ class Restic:
             "RESTIC_PROGRESS_FPS": "1",
         }
         self._said: deque[str] = deque(maxlen=20)  # by the last call
+        self._present_ids: dict[str, str] = {}  # by `short_id`, as last listed
 
     def _stream(
         self,
@@ -210,7 +227,20 @@ class Restic:
     def list_snapshots(self) -> list[ResticSnapshot]:
         """Return all snapshots, oldest first."""
         listed = self._ask("snapshots", "--json", "--no-lock")
-        return msgspec.json.decode(listed, type=list[ResticSnapshot] | None) or []
+        snapshots = msgspec.json.decode(listed, type=list[ResticSnapshot] | None) or []
+        ids = {snapshot.short_id: snapshot.id for snapshot in snapshots}
+        for snapshot in snapshots:
+            first_name = snapshot.original[:8]
+            if first_name and first_name not in ids:
+                ids[first_name] = snapshot.id
+                snapshot.short_id = first_name
+        for snapshot in snapshots:
+            snapshot.lost_parts = snapshot.parts.difference(ids)
+        self._present_ids = ids
+        return snapshots
+
+    def _resolve(self, snapshot: str) -> str:
+        return self._present_ids.get(snapshot, snapshot)
 
     def save_paths(
         self,
@@ -284,14 +314,14 @@ class Restic:
         return reading
 
     def read_file(self, snapshot: str, name: str) -> Iterator[bytes]:
-        return self._stream(["dump", "--no-lock", snapshot, f"/{name}"])
+        return self._stream(["dump", "--no-lock", self._resolve(snapshot), f"/{name}"])
 
     def list_files(
         self, snapshot: str, path: str, *, is_recursive: bool = False
     ) -> list[ResticFile]:
         """Return the entry at a path and those in it; nothing if the snapshot lacks it."""
         depth = ["--recursive"] if is_recursive else []
-        listed = self.run("ls", "--json", "--no-lock", *depth, snapshot, path)
+        listed = self.run("ls", "--json", "--no-lock", *depth, self._resolve(snapshot), path)
         files = [msgspec.json.decode(line, type=ResticFile) for line in listed.splitlines()]
         return [file for file in files if f"{file.path}/".startswith(f"{path}/")]
 
@@ -299,7 +329,8 @@ class Restic:
         """Restore the paths, each below `target` with its whole path."""
         words = [f"--target={target}", *(f"--include={escape_path(path)}" for path in paths)]
         sparse = ["--sparse"] if self.keeps_holes else []
-        self.run("restore", "--no-lock", "--quiet", snapshot, *sparse, *words, watch=watch)
+        present = self._resolve(snapshot)
+        self.run("restore", "--no-lock", "--quiet", present, *sparse, *words, watch=watch)
 
     @cached_property
     def keeps_holes(self) -> bool:

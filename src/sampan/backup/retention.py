@@ -35,7 +35,7 @@ def select_backups(snapshots: Sequence[ResticSnapshot]) -> list[ResticSnapshot]:
 
 
 def list_parts(backups: Sequence[ResticSnapshot]) -> set[str]:
-    return {part for one in backups for part in one.facts["parts"].split("+")}
+    return {part for one in backups for part in one.parts}
 
 
 def list_expired(own: Sequence[ResticSnapshot], keep: str) -> list[ResticSnapshot]:
@@ -67,4 +67,5 @@ def _name_slot(backup: ResticSnapshot, period: str) -> object:
 
 def _list_lacks(backup: ResticSnapshot) -> set[str]:
     unknown = "" if backup.facts["problems"] == "0" else backup.id  # the first release didn't tell
-    return set(backup.facts.get("lacks", unknown).split("+")) - {""}
+    lacks = set(backup.facts.get("lacks", unknown).split("+")) - {""}
+    return lacks | backup.lost_parts

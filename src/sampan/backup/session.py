@@ -80,7 +80,11 @@ class BackupSession(Struct, frozen=True):
         before `until_s` that isn't empty, or else the repository's. Raises NotFound.
         """
         backups = select_backups(self.restic.list_snapshots())
-        found = [backup for backup in backups if backup.id.startswith(wanted)]
+        found = [
+            backup
+            for backup in backups
+            if backup.id.startswith(wanted) or backup.short_id.startswith(wanted)
+        ]
         if until_s:
             found = [backup for backup in found if parse_ns(backup.time) < until_s * NANOS]
         if not backups and not wanted:
@@ -95,7 +99,7 @@ class BackupSession(Struct, frozen=True):
         for host, other in {backup.hostname: backup.short_id for backup in filled}.items():
             if host != chosen.hostname:
                 send(warning=f"The last backup of another engine, {host}, is --backup {other}")
-        if chosen.facts["problems"] != "0":
+        if chosen.problem_count:
             name = chosen.short_id
             send(warning=f"Warning: backup {name} is incomplete; `sampan backup ls` shows others")
         return chosen
