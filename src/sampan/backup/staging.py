@@ -33,7 +33,7 @@ class NoRoomForFiles(Unavailable):
 
 class NotInBackup(NotFound):
     def __init__(self, name: str) -> None:
-        hint = "`sampan backup files` lists what it has"
+        hint = "`sampan backup files` lists what it has; for an earlier backup, use --backup"
         super().__init__(f"the backup doesn't have {name}", hint=hint)
 
 
