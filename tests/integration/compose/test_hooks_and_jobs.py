@@ -135,3 +135,13 @@ def test_a_mistake_in_a_schedule_leaves_the_job_that_works(project):
     assert "unknown time zone" in project.run("up", "-d", status=1, ZONE="Europe/Bern").stderr
     assert "0 0 1 1 *" in project.engine.sampan("job", "ls").stdout
     project.run("down")
+
+
+def test_the_kept_runs_of_a_job_are_neither_started_again_nor_awaited(project):
+    project.write("x-sampan: {update: {order: rolling, monitor: 0s}}" + JOBS)
+    project.run("up", "-d")
+    project.run("run", "yearly", status=3)
+    started = [project.run("-p", "proj", verb).stderr for verb in ("start", "restart")]
+    project.run("up", "-d")
+    assert "yearly" not in "".join(started)
+    project.run("down")

@@ -16,7 +16,7 @@ class ProjectContainers:
         self._known: dict[str, AwaitedContainer] = {}
         self.hooks: set[str] = set()  # the ids of running `pre_start` hooks
         for container in observed:
-            if not container.oneoff:
+            if not (container.oneoff or container.is_job_run):
                 self.put(container.service, container.id, container.name)
 
     def put(self, service: str, container: str, name: str) -> None:

@@ -31,6 +31,7 @@ REPLACE = f"{PREFIX}replace"
 SLUG = f"{PREFIX}slug"
 HOOK = f"{PREFIX}hook"
 JOB = f"{PREFIX}job"
+JOB_RUN = "com.docker.job.run-id"  # set by the engine on each run of a scheduled job
 ENGINE = f"{PREFIX}engine"
 NETWORK = f"{PREFIX}network"
 VOLUME = f"{PREFIX}volume"

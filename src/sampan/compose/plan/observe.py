@@ -46,6 +46,11 @@ class ObservedContainer(LightRecord, frozen=True, kw_only=True):
         return self.state not in {"created", "exited", "dead"}
 
     @property
+    def is_job_run(self) -> bool:
+        """Return whether it is a run of a scheduled job, which only the engine may start."""
+        return names.JOB_RUN in self.labels
+
+    @property
     def short_name(self) -> str:
         """Return the name without the project, which stands before its log lines."""
         return strip_project(self.name, self.labels.get(names.PROJECT, ""))

@@ -59,6 +59,17 @@ def run_compose_stop(context: ComposeContext, flags: Flags, names: list[str]) ->
     return 0
 
 
+def _drop_job_runs(
+    context: ComposeContext, containers: Sequence[ObservedContainer], names: Sequence[str]
+) -> list[ObservedContainer]:
+    """Return the containers that are no runs of jobs. Raises Exit if a job is among the `names`."""
+    for container in containers:
+        if container.is_job_run and container.service in names:
+            job = f"{context.project_name()}.{container.service}"
+            raise Exit(1, f'"{container.service}" is a job: `sampan job run {job}` runs it')
+    return [container for container in containers if not container.is_job_run]
+
+
 def run_compose_start(context: ComposeContext, flags: Flags, names: list[str]) -> int:
     project = load_known_project(context, names)
     if not project.services:
@@ -68,7 +79,8 @@ def run_compose_start(context: ComposeContext, flags: Flags, names: list[str]) -
     for service in project.services.values() if not every else ():
         if service.replicas:
             raise Exit(1, f'service "{service.name}" has no container to start')
-    idle = [container for container in containers if not container.running]
+    startable = _drop_job_runs(context, containers, names)
+    idle = [container for container in startable if not container.running]
     if context.dry_run:
         return _print_dry_run(context, "start", idle)
     with context.display("Starting") as display:
@@ -89,6 +101,7 @@ def run_compose_restart(context: ComposeContext, flags: Flags, names: list[str])
         select_services(project, names)  # raises for an unknown name
         if not flags.on("no-deps"):
             containers += _list_dependents(context, project, {each.service for each in containers})
+    containers = _drop_job_runs(context, containers, names)
     if context.dry_run:
         return _print_dry_run(context, "restart", containers)
     with _show(context, flags, "Restarting") as verbs:
