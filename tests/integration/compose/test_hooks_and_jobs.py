@@ -145,3 +145,18 @@ def test_the_kept_runs_of_a_job_are_neither_started_again_nor_awaited(project):
     project.run("up", "-d")
     assert "yearly" not in "".join(started)
     project.run("down")
+
+
+def test_a_failed_update_and_a_rollback_name_the_job_that_keeps_the_new_image(project):
+    warning = "sampan job pause proj.yearly"
+    text = JOBS.replace("busybox", "proj-app").replace("sleep 300", "$RUN 300, stop_signal: KILL")
+    project.write("x-sampan: {update: {order: rolling, monitor: 0s}}" + text)
+    project.engine.sampan("tag", "busybox", "proj-app")
+    project.run("up", "-d", RUN="sleep")
+    project.engine.sampan("commit", "proj-db-1", "proj-app")
+    assert warning in project.run("up", "-d", status=1, RUN="missing").stderr
+    project.run("up", "-d", RUN="sleep")
+    assert warning in project.run("-p", "proj", "rollback").stderr
+    assert warning not in project.run("-p", "proj", "rollback").stderr
+    project.run("-p", "proj", "down")
+    project.engine.sampan("rmi", "proj-app")

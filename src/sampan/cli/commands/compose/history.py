@@ -3,6 +3,7 @@
 from collections.abc import Iterator
 
 from sampan.cli.commands.compose.context import ComposeContext
+from sampan.cli.commands.compose.jobs import ProjectJobs
 from sampan.cli.commands.compose.main import CHANGES_STATUS, Verb
 from sampan.cli.human import format_date, shorten_id
 from sampan.cli.output import Columns, Listing
@@ -80,6 +81,12 @@ def run_compose_rollback(context: ComposeContext, flags: Flags, names: list[str]
         return CHANGES_STATUS
     with context.display("Rolling back") as display:
         rollback.replace(project, display)
+    withdrawn = {
+        container.image
+        for container in rollback.replaced
+        if container.image != rollback.versions[container.service]["Images"][0]
+    }
+    ProjectJobs(context, name).warn_of_other_versions(withdrawn)
     return 0
 
 

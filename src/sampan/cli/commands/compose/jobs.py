@@ -3,7 +3,7 @@
 The containers of the last runs are kept, so that `logs` and `run` can show their output.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 
@@ -16,9 +16,10 @@ from sampan.compose.apply.references import resolve_references
 from sampan.compose.apply.translate import CreateInputs, NotHonoured, make_create_body
 from sampan.compose.model import labels
 from sampan.compose.model.model import ComposeService, Project
+from sampan.compose.plan.observe import list_containers
 from sampan.errors import NotFound, SampanError, Unsupported
 from sampan.lib.cron import parse_schedule
-from sampan.lib.jsontext import encode
+from sampan.lib.jsontext import decode, encode
 from sampan.rpc import jobs
 from sampan.rpc.calls import CallFailed
 from sampan.wire.buildkit.common import Code, Empty
@@ -35,6 +36,9 @@ class ProjectJobs:
 
     def list_keys(self, *, needed: bool) -> list[str]:
         """Return the jobs on the engine. Raises Unsupported if it has none and they're `needed`."""
+        return [job.name.removeprefix(f"{self._project}.") for job in self._list(needed=needed)]
+
+    def _list(self, *, needed: bool) -> Sequence[jobs.JobInfo]:
         try:
             if parse_version(self._context.cli.client.get("/version")["ApiVersion"]) < (1, 57):
                 raise Unsupported("this engine is too old for scheduled jobs: they need API 1.57")
@@ -44,7 +48,39 @@ class ProjectJobs:
             if needed:
                 raise
             return []
-        return [one.name.removeprefix(f"{self._project}.") for one in found]
+        return found
+
+    def warn_of_other_versions(self, withdrawn: Collection[str] = ()) -> None:
+        """Name the jobs that keep an image which the services have left, or haven't reached.
+
+        `withdrawn` are the ids of images that were rolled back. No error of the engine is raised,
+        since it would hide the result of the update or rollback.
+        """
+        with suppress(SampanError, OSError):
+            for job in self._list(needed=False):
+                if job.paused or job.spec is None:
+                    continue
+                reference = decode(job.spec.container_spec)["Image"]
+                if self._is_other_version(reference, withdrawn):
+                    self._context.warn(
+                        f"job {job.name} runs the present image {reference}, another version than "
+                        f"the services: `sampan job pause {job.name}` holds it until `job unpause`"
+                    )
+
+    def _is_other_version(self, reference: str, withdrawn: Collection[str]) -> bool:
+        """Return whether an image was withdrawn, or a service runs another under its name."""
+        api = self._context.api
+        image = api.find_image(reference)
+        if image is None:
+            return False
+        running = list_containers(api, self._project, all_states=False)
+        replicas = [container for container in running if not container.is_job_run]
+        others = [replica for replica in replicas if replica.image != image["Id"]]
+        if image["Id"] in withdrawn and others == replicas:
+            return True
+        return any(
+            api.inspect_container(replica.id)["Config"]["Image"] == reference for replica in others
+        )
 
     def schedule(
         self,

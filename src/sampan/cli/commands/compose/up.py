@@ -15,7 +15,7 @@ from sampan.cli.commands.compose.main import Verb
 from sampan.compose.model.model import Project
 from sampan.compose.plan.convergence import UpOptions, wait_running
 from sampan.compose.plan.ordering import scale_services
-from sampan.errors import Unsupported
+from sampan.errors import SampanError, Unsupported
 from sampan.lib.records import replace
 from sampan.lib.text.flags import Flag, Flags
 
@@ -63,7 +63,14 @@ def run_compose_up(context: ComposeContext, flags: Flags, names: list[str]) -> i
         plan_jobs(context, project, choices)  # refuses what a real `up` would
         return print_dry_run(context, project, choices)
     if flags.on("detach") or flags.on("wait") or flags.on("no-start"):
-        return _converge_detached(context, flags, project, choices)
+        try:
+            return _converge_detached(context, flags, project, choices)
+        except SampanError:
+            if project.jobs:
+                from sampan.cli.commands.compose.jobs import ProjectJobs
+
+                ProjectJobs(context, project.name).warn_of_other_versions()
+            raise
     from sampan.cli.commands.compose.foreground import Foreground
 
     return Foreground(context, flags, project, choices, names).run()
