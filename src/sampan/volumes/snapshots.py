@@ -37,7 +37,8 @@ from sampan.volumes.model import LocalVolume
 
 BEFORE_ROLLBACK = "before-rollback"
 BEFORE_UPDATE, REPLACED = "before-update-", "replaced-"  # begin the names of the engine's own
-KEPT, KEPT_NS = 3, 7 * 86400 * NANOS  # of each of these two kinds
+RESUMED = ".resumed"  # ends the name of one from the middle of a deploy
+KEPT, KEPT_NS = 3, 7 * 86400 * NANOS  # of each of these three kinds
 DATA = "_data"
 
 _OWN = re.compile(rf"({BEFORE_UPDATE}|{REPLACED})\d{{8}}-\d{{6}}\..+")
@@ -53,6 +54,14 @@ class VolumeSnapshot(Struct, frozen=True):
     @property
     def is_automatic(self) -> bool:
         return bool(_OWN.fullmatch(self.name))
+
+    @property
+    def kind(self) -> str | None:
+        """The kind of an automatic snapshot, which displaces only others of that kind."""
+        match = _OWN.fullmatch(self.name)
+        if match is None:
+            return None
+        return RESUMED if self.name.endswith(RESUMED) else match[1]
 
     @property
     def is_users(self) -> bool:
@@ -121,12 +130,8 @@ class VolumeSnapshots:
 
     def expire(self, scratch: Path, spared: Collection[str] = ()) -> None:
         """Delete the engine's own snapshots that are too old or too many, unless `spared`."""
-        for kind in (BEFORE_UPDATE, REPLACED):
-            own = [
-                snapshot
-                for snapshot in self.list_all()
-                if snapshot.is_automatic and snapshot.name.startswith(kind)
-            ]
+        for kind in (BEFORE_UPDATE, REPLACED, RESUMED):
+            own = [snapshot for snapshot in self.list_all() if snapshot.kind == kind]
             # Those that a wrong clock has dated are older than they seem.
             own.sort(key=lambda snapshot: not is_ahead(snapshot.taken_ns, gotime.now_ns()))
             for rank, snapshot in enumerate(reversed(own)):

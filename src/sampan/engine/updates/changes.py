@@ -11,7 +11,7 @@ from sampan.engine.containers.record import Container
 from sampan.engine.updates.outcomes import is_failure_of
 from sampan.lib.go import gotime
 from sampan.lib.units import NANOS
-from sampan.volumes.snapshots import BEFORE_UPDATE, format_time
+from sampan.volumes.snapshots import BEFORE_UPDATE, RESUMED, format_time
 from sampan.wire.replacement import AUTO_UPDATE, FailedUpdate, ProjectChange, ReplacedContainer
 
 KEPT = 10
@@ -32,7 +32,7 @@ def begin_change(earlier: Sequence[ProjectChange], command: str) -> ProjectChang
 
 def name_resumed() -> str:
     """Return a new name for the snapshot of a deploy that goes on; no rollback chooses it."""
-    return f"{BEFORE_UPDATE}{format_time(gotime.now_ns())}.resumed"
+    return f"{BEFORE_UPDATE}{format_time(gotime.now_ns())}{RESUMED}"
 
 
 def find_noted(changes: Sequence[ProjectChange], identifier: str) -> ProjectChange | None:
