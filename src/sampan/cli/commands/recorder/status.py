@@ -126,7 +126,8 @@ def _list_facts(subject: str, facts: list[dict[str, Any]]) -> list[str]:
         found = []
         for one in group:
             stamp = time.strftime("%e %b %H:%M:%S", time.localtime(one["Time"]))
-            name = f"{one['Container']} " if has_replicas else ""
+            is_named = one["What"].startswith(f"{one['Subject']} ")  # as a site's facts are
+            name = f"{one['Container'] or one['Subject']} " if has_replicas and not is_named else ""
             found.append(f"  {paint(stamp, _DIM)}  {name}{one['What']}{one['Detail']}\n")
         if is_loop and len(found) > 5:
             found[2:-2] = [paint(f"{'':19}… {len(found) - 4} more of these", _DIM) + "\n"]
