@@ -55,6 +55,7 @@ class Problem(Struct, frozen=True):
     is_dismissed: bool = False
     concerns: tuple[str, ...] = ()  # the services of a finding; their problems can't end before it
     told_with: str = ""  # the service whose messages tell this finding too
+    failed_update: RecordedFact | None = None  # a swarm's, which later faults must not hide
 
     def is_worsened_by(self, fault: RecordedFact, *, is_down: bool) -> bool:
         """Tell whether a further fault deserves a message of its own."""
@@ -77,6 +78,10 @@ class Problem(Struct, frozen=True):
             count = f"{self.crashes} failures in {format_span(fault.Time - self.since_s)}"
             what = f"{'was' if is_over else 'is'} in a crash loop ({count}): it {fault.What}"
             fault = replace(fault, Kind=CRASH_LOOP, What=what)
+        update = self.failed_update
+        if update and update != self.fault:
+            detail = f"{fault.Detail}; before that it {update.What}{update.Detail}"
+            fault = replace(fault, Detail=detail)
         return add_text(fault)
 
 

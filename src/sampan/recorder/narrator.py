@@ -66,6 +66,7 @@ class FactEntry(Struct, frozen=True):
     watch: str = ""  # that has found the fault
     concerns: tuple[str, ...] = ()  # the services that its finding names
     is_down: bool = False  # a failed update has left the service without a container that runs
+    is_swarm_update: bool = False  # the fault is the failed update of a swarm's service
 
 
 def read_version(container: Container) -> ImageVersion:
@@ -101,7 +102,9 @@ class Narrator:
         event, container = note.event, note.container
         if container is None:
             fact = self._tell_other(event)
-            return FactEntry(fact, event.attributes.get("alerts") == "false") if fact else None
+            is_quiet = event.attributes.get("alerts") == "false"
+            is_update = event.action == "update_failed"
+            return FactEntry(fact, is_quiet, is_swarm_update=is_update) if fact else None
         subject = find_subject(container)
         told = (
             self._tell_end(container, note.end)

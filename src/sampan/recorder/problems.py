@@ -73,6 +73,8 @@ class Problems:
         problem = known if known and not known.is_dismissed else Problem(fault, fault.Time, 0)
         if problem.is_announced and problem.is_worsened_by(fault, is_down=entry.is_down):
             problem = replace(problem, is_announced=False)
+        if entry.is_swarm_update:  # no crash says that the release isn't live
+            problem = replace(problem, is_announced=False, failed_update=fault)
         self.open[subject] = replace(
             problem,
             fault=fault,

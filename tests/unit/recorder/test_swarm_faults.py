@@ -1,0 +1,50 @@
+"""The crashes of a service's tasks don't hide its failed update."""
+
+import msgspec
+import pytest
+
+from sampan.cli.commands.recorder.status import _list_facts
+from sampan.recorder.narrator import FactEntry, Narrator
+from sampan.recorder.problems import Problems
+from sampan.recorder.settings import parse_recording
+from sampan.wire.recorder.records import RecordedFact
+
+FAILURE = "update rolled back"
+
+
+def make_crash(task="web.1"):
+    fact = RecordedFact(Subject="web", Kind="exited", Time=0, What="exited", Container=task)
+    return FactEntry(fact)
+
+
+@pytest.fixture
+def failure(shared):
+    events = shared["events"]
+    events.note("service", "update_failed", "web", None, what="failed to update", detail=FAILURE)
+    return Narrator(lambda *_: None).tell(events.notes.pop())
+
+
+async def test_a_failed_update_is_announced_after_a_crash_was(failure):
+    problems = Problems(parse_recording({}))
+    problems.take(make_crash(), 0)
+    problems.announce_due(5)
+    problems.take(failure, 10)
+    assert [fact.What for fact in problems.announce_due(15)] == ["failed to update"]
+    problems.take(make_crash(), 20)
+    assert problems.announce_due(30) == []
+
+
+async def test_a_later_crash_and_its_end_name_the_failed_update(failure):
+    problems = Problems(parse_recording({}))
+    problems.take(failure, 0)
+    problems.take(make_crash(), 1)
+    [alert] = problems.announce_due(5)
+    assert FAILURE in alert.Text
+    problems.review([], {"web": None}, 10)
+    [end] = problems.review([], {"web": None}, 1000)
+    assert FAILURE in end.Problem.Text
+
+
+async def test_the_timeline_names_the_service_between_its_tasks(failure):
+    facts = [entry.fact for entry in (make_crash("web.1"), make_crash("web.2"), failure)]
+    assert "web failed to update" in _list_facts("web", msgspec.to_builtins(facts))[-1]
