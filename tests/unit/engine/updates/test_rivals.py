@@ -1,11 +1,14 @@
 """A second deploy is refused only while the first one is seen to go on."""
 
 import asyncio
+from types import SimpleNamespace
 
 import pytest
 
 from sampan.engine.updates import rivals
 from sampan.engine.updates.rivals import ChangeGoesOn, RivalChanges
+from sampan.server.routers.updates import UpdateRouter
+from sampan.wire.replacement import DataRollbackRequest
 from unit.engine.containers.samples import container
 
 SHOP = {"com.docker.compose.project": "shop"}
@@ -40,3 +43,12 @@ async def test_a_change_that_stands_still_gives_way(shared, web, monkeypatch):
     await changes.check_none("shop", [web.id])
     with pytest.raises(ChangeGoesOn):
         await changes.check_none("shop", ["a container that was replaced since the plan"])
+
+
+async def test_no_data_return_while_a_deploy_takes_its_snapshots(shared, registry, web):
+    await registry.add(web)
+    router = UpdateRouter(replacer=None, rollback=None, rivals=RivalChanges(**shared))
+    asked = DataRollbackRequest(Changes={web.id: 1}, Replaced=[web.id])
+    async with router.rivals.beginning("shop", [web.id]):
+        with pytest.raises(ChangeGoesOn):
+            await router.return_data(SimpleNamespace(subject="shop"), asked)
