@@ -67,6 +67,8 @@ async def test_a_leader_is_demoted_and_the_last_manager_takes_all_with_it(lab, e
     await set_role(two, one.node_id, "worker")
     await until(lambda: two.store().tables.find(Node, one.node_id).role == "worker")
     await until(lambda: leads(two))
+    await until(lambda: not one.manager_states())
+    await until(lambda: not one.is_leaderless() and not two.is_leaderless())
     assert await keys(endpoint, lab.etcd.prefix)
     await two.leave(force=True)
     assert not await keys(endpoint, lab.etcd.prefix)

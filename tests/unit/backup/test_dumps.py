@@ -4,7 +4,9 @@ import subprocess
 
 import pytest
 
-from sampan.backup.dumps import render_command
+from sampan.backup.dumps import plan_passing_dumps, render_command
+from sampan.engine.backups.sources import DataUser
+from sampan.lib.labels import BACKUP, BACKUP_DUMP
 from support.programs import write_script
 
 SECRET = "s$e `c'r\"et\\"
@@ -47,3 +49,9 @@ def test_a_pipe_fails_if_its_first_program_does(shell, status):
     command = render_command(f"(echo 'a row'; exit {status}) | cat")
     ended = subprocess.run([shell, "-c", command], capture_output=True, check=False)
     assert (ended.returncode, ended.stdout, ended.stderr) == (status, b"a row\n", b"")
+
+
+@pytest.mark.parametrize(("labels", "dumped"), [({}, ["db"]), ({BACKUP: "false"}, [])])
+def test_a_passing_container_is_dumped_unless_it_is_left_out(labels, dumped):
+    user = DataUser("db", {BACKUP_DUMP: "postgres", **labels}, [], is_passing=True, is_running=True)
+    assert list(plan_passing_dumps([user])) == dumped
