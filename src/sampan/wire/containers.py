@@ -34,10 +34,10 @@ class ContainerConfig(Wire, frozen=True, kw_only=True):
             "NetworkDisabled",
             "MacAddress",
             "StopSignal",
-            "StopTimeout",
             "Shell",
         }
     )
+    OMITNONE = frozenset({"StopTimeout"})
     Hostname: str = ""
     Domainname: str = ""
     User: str = ""

@@ -14,6 +14,11 @@ def test_null_means_the_zero_value_at_every_depth():
     assert request.HostConfig.RestartPolicy.Name == ""
 
 
+def test_a_stop_timeout_of_zero_is_kept_apart_from_none():
+    assert b'"StopTimeout":0' in encode(CreateRequest(StopTimeout=0))
+    assert b"StopTimeout" not in encode(ContainerConfig())
+
+
 def test_map_keys_with_null_values_stay():
     body = b'{"ExposedPorts":{"80/tcp":null},"HostConfig":{"PortBindings":{"80/tcp":null}}}'
     request = decode(body, CreateRequest)
