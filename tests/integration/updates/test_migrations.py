@@ -132,13 +132,15 @@ def test_all_services_go_back_with_the_data_of_a_half_failed_release(engine, sit
     assert list_versions(engine) == {"1"}
 
 
-def test_no_rollback_begins_while_an_update_goes_on_without_its_client(site):
+def test_no_rollback_begins_while_an_update_goes_on_without_its_client(engine, site):
     with site.hold() as client:
         eventually(lambda: "2" in site.read_runs())
         client.kill()
     for flags in ((), ("--with-data",)):
         assert "is being updated" in site.compose("rollback", *flags, check=False).stderr
     (site.data / "wait-2").unlink()
+    # Or its new container could appear after the clean-up, and reach the next test.
+    engine.call("POST", "/backups/updated?container=site-web-1")
 
 
 def test_of_two_deploys_at_once_one_is_refused_and_the_other_recorded(holding, site):
@@ -152,8 +154,8 @@ def test_of_two_deploys_at_once_one_is_refused_and_the_other_recorded(holding, s
         assert (status, b"another command" in said) == (409, True)
         hold.end()
         assert client.wait() == 0
-    (change,) = engine.call("GET", "/sampan/projects/site/history")
-    assert len(change["Replaced"]) == 3
+    changes = engine.call("GET", "/sampan/projects/site/history")
+    assert [len(change["Replaced"]) for change in changes] == [3], changes
 
 
 def test_a_rollback_of_the_mended_release_goes_back_before_the_failed_migration(site):

@@ -21,7 +21,8 @@ def list_weakened_labels(present: Mapping[str, str], former: Mapping[str, str]) 
             users = sorted(login.partition(":")[0] for login in returning)
             losses.append(f"the former password of {', '.join(users)} opens its site again")
     if _rank_socket(former) > _rank_socket(present):
-        losses.append(f"its socket's level becomes {former.get(SOCKET, 'unrestricted')}")
+        level = former.get(SOCKET, "unrestricted, if it mounts one")
+        losses.append(f"its socket's level becomes {level}")
     return losses
 
 
