@@ -7,7 +7,7 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from sampan.backup import placing
+from sampan.backup import placing, sqlite_logs
 from sampan.backup.layers import list_files
 from sampan.backup.model import BackupIndex, SavedTree, select_outermost
 from sampan.backup.output import send
@@ -163,6 +163,22 @@ class FileRestorer:
         ]
         return fetch_trees(self._session, wanted, reached)
 
+    def _fetch_alone(self, saved: SavedTree, target: Path) -> Path:
+        """Fetch a file or folder without its neighbours.
+
+        Of an SQLite database, a saved log is noted as a problem, and a present one raises Conflict.
+        """
+        [place] = self._fetch([(saved, target)])
+        if sqlite_logs.is_database(place):
+            sqlite_logs.check_no_log(target)
+            session = self._session
+            if ending := sqlite_logs.find_saved_ending(session.restic, self._index, saved.path):
+                session.problems[self._request.target] = (
+                    f"a part of this SQLite database is in {saved.path}{ending}: "
+                    f"before you open it, restore that too, as {target}{ending}"
+                )
+        return place
+
     def _warn_of_lacks(self, tree: SavedTree) -> None:
         whole = self._index.find_tree(tree.path) or tree
         if tree.flaw:
@@ -259,7 +275,7 @@ class FileRestorer:
         if has_data and not self._request.replace:
             raise placing.refuse_overwriting(name)
         with self.be_alone([target]):
-            self._put(tree, *self._fetch([(saved, target)]))
+            self._put(tree, self._fetch_alone(saved, target))
 
     def _restore_to_path(self, saved: SavedTarget) -> None:
         """Restore to the path of `--as`, or into it if it is a folder, as `cp` does.
@@ -292,7 +308,7 @@ class FileRestorer:
             raise placing.refuse_overwriting(request.rename or request.target)
         with self.be_alone([target]):
             is_replaced = is_within(str(target), self._claimed)
-            [place] = self._fetch([(saved.narrow(), target)])
+            place = self._fetch_alone(saved.narrow(), target)
             fetched = place.parents[len(folders)]
             root = self._prepare(tree, fetched)
             parts = placing.shorten_to_missing(root, saved.parts)

@@ -66,3 +66,16 @@ def test_a_container_s_path_is_not_taken_for_one_in_its_namesake_volume(engine, 
     done = engine.sampan("restore", "kuma:/data", "--as", tmp_path / "copy")
     assert "kuma:/data/up is a mount of its own, and is left out" in done.stderr
     assert (tmp_path / "copy/config/other").exists()
+
+
+def test_an_sqlite_file_is_not_parted_from_its_log_in_silence(engine, tmp_path):
+    data = tmp_path / "data"
+    write_files(data, {"app.db": "SQLite format 3\0", "app.db-wal": "rows"})
+    engine.sampan("backup", "--include", data)
+    (data / "app.db").write_text("newer")
+    said = refuse(engine.sampan, "restore", "--replace", data / "app.db")
+    assert f"SQLite would apply {data}/app.db-wal" in said
+    assert (data / "app.db").read_text() == "newer"
+    said = refuse(engine.sampan, "restore", data / "app.db", "--as", tmp_path / "copy")
+    assert f"restore that too, as {tmp_path}/copy-wal" in said
+    assert (tmp_path / "copy").exists()
