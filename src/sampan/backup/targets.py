@@ -12,7 +12,7 @@ from sampan.backup.layers import list_files
 from sampan.backup.model import BackupIndex, SavedTree
 from sampan.backup.output import send
 from sampan.backup.restic import Restic
-from sampan.engine.backups.sources import is_within
+from sampan.engine.backups.sources import find_folder, is_within
 from sampan.engine.definitions.model import ContainerDefinition, ResolvedMount
 from sampan.errors import InvalidArgument, NotFound
 from sampan.lib.labels import COMPOSE
@@ -49,6 +49,10 @@ def find_target(restic: Restic, index: BackupIndex, text: str) -> SavedTarget:
         return _find_in_volume(restic, index, volumes[volume], file)
     if container := container or find_container(index, name):
         raise _refuse_unsaved(container, file)
+    for defined in index.definitions.Volumes:
+        folder = find_folder(defined.DriverOpts)
+        if defined.Name == volume and folder and index.find_tree(folder):
+            raise NotFound(f"volume {volume} is saved as {folder}", hint="name it by that path")
     raise _refuse_unknown(text)
 
 
