@@ -16,7 +16,7 @@ from msgspec.structs import replace
 from sampan.backup.model import SavedTree
 from sampan.backup.stale_mounts import list_stale_mounts
 from sampan.engine.backups.model import read_record, write_record
-from sampan.engine.backups.sources import MISSING, DataSource, EngineData, is_within
+from sampan.engine.backups.sources import ELSEWHERE, MISSING, DataSource, EngineData, is_within
 from sampan.linux.mountinfo import find_mount
 from sampan.linux.mounts import list_mounts_below
 
@@ -51,7 +51,9 @@ class KnownPlaces:
         self._known = read_record(self._file, dict[str, KnownPlace])
         self._listed = {source.path for source in sources}
         self._passing = {user.name for user in engine.users if user.is_passing}
-        self._sources = [source for source in sources if source.left_out in {"", MISSING}]
+        self._sources = [
+            source for source in sources if source.left_out in {"", MISSING, ELSEWHERE}
+        ]
         paths = [os.path.realpath(name) for name in settled if name.startswith("/")]
         for source in self._sources:
             known = self._known.get(source.name)
@@ -61,12 +63,18 @@ class KnownPlaces:
 
     def find_lost(self, engine: EngineData) -> dict[str, str]:
         """Return by their names why some places aren't what their paths lead to: they lack a file
-        system that they had, or a running container has another folder.
+        system that they had, a saved Compose file is gone, or a running container has another
+        folder.
         """
         mounted = _list_disks(list_mounts_below(Path("/")), self._list_known_disks())
         lost = {}
         for source in self._sources:
             known = self._known.get(source.name)
+            if known and source.left_out == ELSEWHERE:
+                lost[source.name] = (
+                    "it is gone: if it has moved, run `sampan compose up -d --force-recreate` "
+                    "in its present folder"
+                )
             for disk in known.disks if known else ():
                 if disk not in mounted and not is_within(disk, source.excluded):
                     lost[source.name] = (

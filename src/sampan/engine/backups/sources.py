@@ -335,7 +335,7 @@ class _SourceFinder:
         for pattern in filter(is_pattern, excluded):
             patterns |= narrow_pattern(pattern, source.path)
         is_excluded = not source.is_wanted or is_within(source.path, paths) or "" in patterns
-        if is_excluded and not source.left_out:
+        if is_excluded and source.left_out in {"", ELSEWHERE}:
             source.left_out = EXCLUDED
         source.excluded = sorted(
             {path for path in paths + labelled if is_within(path, [source.path])}
