@@ -56,6 +56,10 @@ def list_expired(own: Sequence[ResticSnapshot], keep: str) -> list[ResticSnapsho
         if one.id in chosen or not any(_list_lacks(newer) <= _list_lacks(one) for newer in kept):
             kept.append(one)
     needed = list_parts(kept) | {one.short_id for one in kept}
+    if any(backup.lost_parts for backup in kept):
+        # `restic rewrite` records only the previous id, so any renamed snapshot may be a lost part.
+        renamed = {snapshot.short_id for snapshot in own if snapshot.original}
+        needed |= renamed - {backup.short_id for backup in backups}
     return [one for one in own if one.short_id not in needed]
 
 

@@ -63,3 +63,12 @@ def test_a_path_leaves_the_one_list_for_the_other():
 def test_a_refused_removal_points_to_keeping_all():
     assert "--keep all" in ResticFailed("forget", "server response: 403 Forbidden (403)").message
     assert "--keep all" not in ResticFailed("forget", "snapshot 403f21ab is damaged").message
+
+
+def test_rewritten_snapshots_stay_while_a_backup_misses_a_part():
+    rewritten = ResticSnapshot("third", "second", "", "engine", ["sampan=files"], original="second")
+    old = make_backup(1, 1)
+    old.lost_parts = frozenset({"first"})
+    snapshots = [rewritten, old, make_backup(2, 2)]
+    assert list_expired(snapshots, "last=2") == []
+    assert list_expired(snapshots, "last=1") == [rewritten, old]
