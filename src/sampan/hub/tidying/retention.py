@@ -91,6 +91,8 @@ def decide(
     inside = contained or {}
     ordered = sorted(tags, key=lambda each: (-each.pushed_ns, each.name))
     images = [each for each in ordered if not find_subject_digest(each.name)]
+    if not images:  # as with cosign's COSIGN_REPOSITORY
+        return [TagDecision(tag, "its image may be elsewhere") for tag in ordered]
     mine = [each for each in images if not rule.only or matches_any(each.name, rule.only)]
     meant = {each.name for each in mine}
     # tags that a wrong clock has dated ahead stay, but take the place of no other

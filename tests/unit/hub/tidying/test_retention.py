@@ -57,3 +57,9 @@ def test_a_signature_stays_as_long_as_its_image_is_there():
 def test_tags_of_a_clock_that_was_ahead_push_no_newer_tag_out():
     tags = [tag("wrong", -30), tag("new", 0), tag("old", 1)]
     assert going(tags, Retention(newest=1)) == ["old"]
+
+
+def test_a_repository_of_only_signatures_keeps_them():
+    signature = tag(f"sha256-{IMAGE[7:]}.sig", 9)
+    (decision,) = decide([signature], Retention(newest=1), NOW)
+    assert decision.kept_by
