@@ -4,7 +4,7 @@ What an index names goes before it, and a tag comes last: the target never has h
 an image go its signatures and whatever else has it as its subject.
 """
 
-from collections.abc import AsyncGenerator
+from collections.abc import AsyncGenerator, Awaitable, Callable
 
 import msgspec
 
@@ -29,10 +29,18 @@ class _Document(msgspec.Struct, frozen=True):
 
 
 class Copier:
-    def __init__(self, source: Repository, target: Repository, workers: Workers) -> None:
+    def __init__(
+        self,
+        source: Repository,
+        target: Repository,
+        workers: Workers,
+        list_children: Callable[[str], Awaitable[list[str]]],
+    ) -> None:
         self._source = source
         self._target = target
         self._pusher = BlobPusher(target, workers)
+        self._list_children = list_children
+        self._finished_children: set[str] = set()
         self._looked_at: set[str] = set()  # whose referrers are copied
 
     async def copy_tag(self, tag: str) -> bool:
@@ -54,7 +62,17 @@ class Copier:
         await self._copy_referrers(digest, await list_referrers(self._source, digest), _MOST_DEPTH)
         if not find_subject_digest(tag):
             await self._copy_tagged(digest)
+            await self._copy_child_signatures(digest)
         return is_new
+
+    async def _copy_child_signatures(self, digest: str) -> None:
+        """Copy the signatures and other referrers of each platform of an index."""
+        for child in await self._list_children(digest):
+            if child not in self._finished_children:
+                referrers = await list_referrers(self._source, child)
+                await self._copy_referrers(child, referrers, _MOST_DEPTH)
+                await self._copy_tagged(child)
+                self._finished_children.add(child)
 
     async def _copy_referrers(self, digest: str, referrers: Referrers, depth: int) -> bool:
         """Copy signatures and the like, and theirs; return False if the target had them all."""

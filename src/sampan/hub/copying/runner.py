@@ -21,7 +21,15 @@ from sampan.hub.copying.copier import Copier
 from sampan.hub.copying.names import CopySide, is_tag_wanted
 from sampan.hub.copying.rules import CopyRule
 from sampan.hub.db.engine import HubDatabase
-from sampan.hub.db.schema import namespaces, repositories, tags
+from sampan.hub.db.schema import (
+    MANIFEST,
+    manifest_references,
+    manifests,
+    namespaces,
+    repositories,
+    tags,
+)
+from sampan.hub.tidying.retention import find_subject_digest
 from sampan.hub.v2.repositories import find_id
 from sampan.lib.concurrency.tasks import TaskGroup, repeat
 from sampan.lib.concurrency.workers import Workers
@@ -130,10 +138,12 @@ class Runner(Collaborator):
         if not wanted:
             journal.add(f"{source}: no such tags")
             return
+        own_name = source if rule.source.is_here else target
         copier = Copier(
             await self._open(registries, rule, rule.source, source, PULL),
             await self._open(registries, rule, rule.target, target, PUSH),
             self._workers,
+            lambda digest: self.database.read(_list_children, own_name, digest),
         )
         for tag in wanted:
             try:
@@ -225,6 +235,14 @@ def _list_repositories(connection: Connection) -> list[str]:
     return list(connection.scalars(query.where(~repositories.c.is_pending)))
 
 
+def _list_children(connection: Connection, name: str, digest: str) -> list[str]:
+    """Return the digests in an index of this hub. A GET of the index would count as a pull."""
+    query = select(manifest_references.c.target_digest).filter_by(
+        repository_id=find_id(connection, name), manifest_digest=digest, kind=MANIFEST
+    )
+    return list(connection.scalars(query))
+
+
 def _find_pushed(connection: Connection) -> list[str]:
     """Return the names of rules that run at a push, if a tag has moved since their last start."""
     waiting = (rule for rule in rules.list_rules(connection) if rule.at_push)
@@ -232,17 +250,31 @@ def _find_pushed(connection: Connection) -> list[str]:
 
 
 def _has_moved(connection: Connection, rule: CopyRule) -> bool:
-    """Return whether a tag that the rule copies was pushed since its last run began."""
+    """Return whether a wanted tag or a signature was pushed since the rule's last run began."""
     query = (
-        select(namespaces.c.name + "/" + repositories.c.name, tags.c.name)
-        .join_from(tags, repositories)
-        .join(namespaces, namespaces.c.id == repositories.c.namespace_id)
-        .where(tags.c.pushed_ns > rule.begun_ns, repositories.c.updated_ns > rule.begun_ns)
+        select(repositories.c.id, namespaces.c.name + "/" + repositories.c.name)
+        .join_from(repositories, namespaces)
+        .where(repositories.c.updated_ns > rule.begun_ns)
     )
     if not rule.source.is_pattern:  # as the copy's pull finds it, also by a former name
         query = query.where(repositories.c.id == find_id(connection, rule.source.name))
-        return any(is_tag_wanted(rule.tags, tag) for _, tag in connection.execute(query))
     return any(
-        rule.source.match(name) is not None and is_tag_wanted(rule.tags, tag)
-        for name, tag in connection.execute(query)
+        _has_new_push(connection, rule, repository_id)
+        for repository_id, name in connection.execute(query).all()
+        if not rule.source.is_pattern or rule.source.match(name) is not None
     )
+
+
+def _has_new_push(connection: Connection, rule: CopyRule, repository_id: int) -> bool:
+    pushed = select(tags.c.name).where(
+        tags.c.repository_id == repository_id, tags.c.pushed_ns > rule.begun_ns
+    )
+    names = connection.scalars(pushed).all()
+    if any(is_tag_wanted(rule.tags, name) or find_subject_digest(name) for name in names):
+        return True
+    referrers = select(manifests.c.digest).where(
+        manifests.c.repository_id == repository_id,
+        manifests.c.subject_digest.is_not(None),
+        manifests.c.pushed_ns > rule.begun_ns,
+    )
+    return connection.execute(referrers).first() is not None

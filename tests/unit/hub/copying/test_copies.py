@@ -213,3 +213,25 @@ def test_a_name_that_a_copy_uses_is_not_freed_for_strangers(hubs, owner, source,
         ours.read(check_empty, owner, namespace_id)
     ours.write(rules.remove, "rule")
     ours.read(check_empty, owner, namespace_id)
+
+
+@pytest.mark.parametrize("signed", ["image", "platform"])
+def test_signatures_that_follow_a_push_are_copied(hubs, signed):
+    ours, other = hubs
+    name = f"crew/signed-{signed}"
+    image, _ = ours.push(name, "image", who="crew")
+    docker = ours.docker(name, "crew")
+    manifest = docker.get(f"/v2/{name}/manifests/{image}")
+    entry = descriptor(manifest.body, MANIFEST)
+    docker.push_manifest(index_of() | {"manifests": [entry]}, "platform")
+    target = f"127.0.0.1:{other.port}/{name}"
+    copy(ours, "--at-push", "--tags", signed, name, target, password=PASSWORD)
+
+    cosign_tag = image.replace(":", "-") + ".sig"
+    signature, _ = ours.push(name, cosign_tag, who="crew", layer=b"signature")
+    run_due(ours)
+    assert get_digest(other, name, cosign_tag) == signature
+
+    referrer = docker.push_manifest(manifest.json | {"subject": entry}, "sbom")
+    run_due(ours)
+    assert get_digest(other, name, referrer) == referrer
