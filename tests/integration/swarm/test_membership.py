@@ -92,6 +92,8 @@ async def test_promotion_and_demotion_follow_the_spec(nodes):
     await set_role(two, one.node_id, "worker")
     await until(lambda: one._member.role == "worker" and one._member.manager is None)
     await until(lambda: list(two.manager_states()) == [two.node_id])
+    # the last manager has nobody else to ask for its membership and its certificates
+    await until(lambda: list(two._identity.state.managers) == [two.node_id])
     await write(two)
     await set_role(two, one.node_id, "manager")
     await until(lambda: one._member.role == "manager" and one.is_ready)

@@ -32,6 +32,7 @@ from sampan.swarm.membership.documents import (
     MembershipState,
 )
 from sampan.swarm.membership.files import Keyring
+from sampan.swarm.model import Node
 from sampan.swarm.node.duties import AgentContext, Duties
 from sampan.swarm.node.exchange import ExchangeServer
 from sampan.swarm.node.identity import NodeIdentity, get_store_addresses
@@ -141,9 +142,20 @@ class MemberRole:
     def _list_to_ask(self) -> list[str]:
         """Return the other managers' addresses, or the own one if there is no other."""
         state = self._identity.state
-        others = [addr for name, addr in state.managers.items() if name != state.node_id]
         host = LOOPBACK.get(state.listen_host, state.listen_host)
-        return others or [join_address(host, state.listen_port)]
+        own = join_address(host, state.listen_port)
+        # The saved list may name only former managers, who can't report their own demotion.
+        stored = self._read_stored_managers()
+        if list(stored) == [state.node_id]:
+            return [own]
+        known = [*state.managers.items(), *stored.items()]
+        return [addr for name, addr in known if name != state.node_id] or [own]
+
+    def _read_stored_managers(self) -> dict[str, str]:
+        """Return the managers' addresses by node id, if this node has a replica of the store."""
+        store = self.manager.store if self.manager else None
+        nodes = store.tables.all(Node) if store else ()
+        return {node.id: node.manager.addr for node in nodes if node.manager}
 
     async def _keep_up(self) -> None:
         """Ask a manager for this node's membership and follow it; note or log failures."""
@@ -151,6 +163,7 @@ class MemberRole:
         revision = store.tables.revision if store else 0
         if revision and revision == self._followed and datetime.now(UTC) < self._renew_at:
             return  # it would ask itself, and nothing has changed
+        self._asked.managers.replace(self._list_to_ask())
         try:
             membership = await self._asked.ask(MEMBERSHIP, None)
             await self._follow(membership)
