@@ -250,6 +250,10 @@ def test_organisation_pages(harbour, alice, eve):
     eve.send("/r/evecorp/app/collaborators/teams", team="ops", role="write")
     assert alice.open("/r/evecorp/app").status == 200
     assert "docker push" in alice.page
+    assert "evecorp/app" in alice.open("/u/evecorp/teams/ops")
+    eve.send("/u/evecorp/teams/ops/members", member="alice", action="remove")
+    assert "evecorp/app" in eve.page
+    assert "evecorp/app" not in alice.open("/u/evecorp/teams/ops")
     assert eve.send("/u/evecorp/remove", confirm="evecorp").status == 400
     assert "still owns 1 repository" in eve.page
 

@@ -5,6 +5,7 @@ from sqlalchemy import Connection
 from sampan.errors import AlreadyExists, InvalidArgument
 from sampan.hub.accounts import teams, users
 from sampan.hub.accounts.organisations import MemberNotFound
+from sampan.hub.accounts.repository_access import filter_visible_paths
 from sampan.hub.web.frames import ORGANISATION_PAGE, frame_organisation
 from sampan.hub.web.visit import Reply, Visit, refilling
 
@@ -25,11 +26,14 @@ def create(visit: Visit, connection: Connection) -> Reply:
 def show(visit: Visit, connection: Connection) -> Reply:
     found, owns = visit.enter(connection)
     team = teams.get(connection, found, visit.text("team"))
+    roles = teams.list_roles_of_team(connection, team)
+    by_path = {f"{found.name}/{role.name}": role for role in roles}
+    visible = filter_visible_paths(connection, visit.caller, list(by_path))
     return frame_organisation(visit, found, "teams", owns=owns)(
         "team.html",
         team=team,
         people=teams.list_members(connection, team),
-        repositories=teams.list_roles_of_team(connection, team),
+        repositories=[role for path, role in by_path.items() if path in visible],
     )
 
 
