@@ -44,7 +44,7 @@ from sampan.engine.volume_copies import VolumeCopier
 from sampan.recorder.recorder import Recorder
 from sampan.recorder.routes import RecorderRouter
 from sampan.recorder.settings import parse_recording
-from sampan.recorder.swarm_leader import LeaderWatch
+from sampan.recorder.swarm_leader import LeaderWatch, MembershipWatch
 from sampan.registry.client import Registries
 from sampan.registry.login import RegistryLogins
 from sampan.server.routers.backups import make_backup_routes
@@ -105,7 +105,8 @@ async def make_late_parts(
     advise_on_firewall(core)
     recorder = _start_recorder(core, parts, containers, coverage)
     leader = LeaderWatch(swarm.is_leaderless, recorder.recorder.problems.open)
-    core.events.watches.append(leader.make_watch())
+    membership = MembershipWatch(swarm.standing, recorder.recorder.problems.open)
+    core.events.watches.extend([leader.make_watch(), membership.make_watch()])
     networks = _make_networks(core, parts, swarm)
     definitions = DefinitionService(
         containers=containers.definitions,

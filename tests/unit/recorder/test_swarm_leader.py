@@ -5,6 +5,7 @@ from unittest.mock import AsyncMock
 from sampan.recorder import swarm_leader
 from sampan.recorder.reports import report_status
 from sampan.wire.recorder.records import RecordedFact
+from sampan.wire.swarm_views import SwarmStanding
 from unit.recorder.recorders import open_recorder
 
 
@@ -30,3 +31,18 @@ async def test_status_names_a_fault_before_it_is_a_problem(shared):
         recorder.events.swarm_judges.append(lambda: {"node one": None, "node two": fault})
         status = await report_status(recorder, AsyncMock(describe=AsyncMock(return_value=None)))
     assert "node two went down" in status.Advice[0].Text
+
+
+async def test_a_node_that_stays_shut_out_is_a_problem(shared, monkeypatch):
+    state = "error"
+    async with open_recorder(shared) as recorder:
+        watch = swarm_leader.MembershipWatch(
+            lambda: SwarmStanding(LocalNodeState=state), recorder.problems.open
+        )
+        recorder.events.watches.append(watch.make_watch())
+        await recorder.refresh()
+        assert not recorder.problems.open, "the owner may be about to leave or unlock"
+        monkeypatch.setattr(swarm_leader, "LASTING_S", 0)
+        for state in ("error", "inactive", "locked", "active"):
+            await recorder.refresh()
+            assert ("this node" in recorder.problems.open) == (state in {"error", "locked"})
