@@ -101,7 +101,10 @@ async def test_promotion_and_demotion_follow_the_spec(nodes):
 
 async def test_the_root_is_rotated_under_way(nodes):
     one, _, _ = await nodes.three()
+    before = one.cluster()
     await nodes.rotate(one, CertificateConfig())
+    assert one.cluster().manager_token_secret != before.manager_token_secret
+    assert one.cluster().worker_token_secret != before.worker_token_secret
     await nodes.join("late", "two", "worker")
 
 

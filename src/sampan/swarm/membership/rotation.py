@@ -155,7 +155,12 @@ class RootRotation:
         if any(node.tls.issuer_public_key != wanted for node in self._store.tables.all(Node)):
             return
         rotated = replace(
-            cluster, ca_certificate=cluster.next_ca_certificate, ca_key=cluster.next_ca_key
+            cluster,
+            ca_certificate=cluster.next_ca_certificate,
+            ca_key=cluster.next_ca_key,
+            # The rest of a token is the root's digest, which is public.
+            worker_token_secret=tokens.generate_secret(),
+            manager_token_secret=tokens.generate_secret(),
         )
         try:
             await self._store.apply(Update(_drop_next_root(rotated)))
