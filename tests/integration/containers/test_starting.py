@@ -74,7 +74,7 @@ async def test_after_a_reboot_owners_come_first_and_everybody_comes(world):
     await run("linked", Links=["vpn:v"])
     ring = [
         await world.create("true", name=one, NetworkMode=f"container:{two}", restart="always")
-        for one, two in (("aa", "bb"), ("bb", "aa"))
+        for one, two in (("hen", "egg"), ("egg", "hen"))  # no id can begin with these names
     ]
     for one in ring:
         with pytest.raises(Conflict):
