@@ -24,7 +24,8 @@ WITH_IMAGES = ("tests/acceptance", "tests/integration/real_programs")
 LONG = (
     *TOGETHER,
     *WITH_IMAGES,
-    *(f"tests/integration/{name}" for name in ("swarm", "engine", "updates", "unprivileged", "")),
+    *(f"tests/integration/{name}" for name in ("swarm", "internet", "recorder", "backup")),
+    *(f"tests/integration/{name}" for name in ("engine", "updates", "unprivileged", "")),
 )
 _FILES = pytest.StashKey[list[pytest.Module]]()
 
