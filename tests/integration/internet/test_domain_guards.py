@@ -149,7 +149,8 @@ def test_a_name_that_caddy_refuses_costs_only_its_own_site(either):
 
 def test_a_file_that_fails_only_when_it_runs_costs_only_its_own_site(either):
     run_site(either, "site", "shop.test, odd.test")
-    either.await_page("odd.test", "site")
+    for name in ("shop.test", "odd.test"):  # each gets a certificate of its own
+        either.await_page(name, "site")
     (either.folder / "odd.test.caddy").write_text("bind 192.0.2.99\n")
     assert "odd.test.caddy" in either.describe("odd.test")["Error"]
     either.await_page("odd.test", UNAVAILABLE, status=503)
