@@ -41,6 +41,10 @@ NOTES = {
     "organisation": "The organisation is ready.",
     "member": "The member is saved.",
     "token-removed": "The token is revoked.",
+    "admin-token-ended": (
+        "The token no longer works, but tokens that it made for an organisation go on."
+        " If it has leaked, check the tokens and members of your organisations."
+    ),
     "sent": "The delivery is on its way: reload the page to see what came back.",
     "linked": "The source is linked. Check the rules, then let its git server tell of pushes.",
     "queued": "The build is queued.",

@@ -215,6 +215,13 @@ def test_access_tokens_are_shown_once(harbour, alice):
     assert bare.submit("/login", name="alice", password=secret).status == 401, "no tokens here"
 
 
+@pytest.mark.parametrize("verb", ["switch", "remove"])
+def test_ending_a_token_with_all_rights_says_what_outlives_it(alice, verb):
+    alice.submit("/settings/tokens", label="leaked", scope="repo:admin", life="30")
+    path = re.search(r"/settings/tokens/[0-9a-f-]{36}", alice.page)[0]
+    assert "for an organisation go on" in alice.send(f"{path}/{verb}", on="no")
+
+
 def test_a_new_password_ends_other_sessions(harbour):
     here, there = Visitor(harbour, "bob"), Visitor(harbour, "bob")
     here.open("/settings")

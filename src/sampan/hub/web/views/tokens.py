@@ -58,12 +58,17 @@ def create(visit: Visit, connection: Connection) -> Reply:
 
 def switch(visit: Visit, connection: Connection) -> Reply:
     on = visit.form["on"] == "yes"
-    access_tokens.edit(connection, visit.account().id, visit.text("id"), is_active=on)
+    token = access_tokens.edit(connection, visit.account().id, visit.text("id"), is_active=on)
+    if token.scope is TokenScope.ADMIN and not on:
+        return visit.redirect("/settings/tokens", note="admin-token-ended")
     return visit.redirect("/settings/tokens", note="saved")
 
 
 def remove(visit: Visit, connection: Connection) -> Reply:
-    access_tokens.remove(connection, visit.account().id, visit.text("id"))
+    token = access_tokens.get(connection, visit.account().id, visit.text("id"))
+    access_tokens.remove(connection, token.account_id, token.id)
+    if token.scope is TokenScope.ADMIN:
+        return visit.redirect("/settings/tokens", note="admin-token-ended")
     return visit.redirect("/settings/tokens", note="token-removed")
 
 
