@@ -173,3 +173,19 @@ def test_a_localhost_site_answers_only_this_machine(either):
     assert either.fetch("app.internal", headers={"Host": "app.localhost"})[0] == 403
     for unknown in ("app.internal.", "app.localhost.", "other.internal"):
         assert either.fetch("app.internal", headers={"Host": unknown})[0] == 421
+
+
+def test_a_guard_that_a_later_block_passes_is_a_problem_and_a_clone_names_the_file(server):
+    strangers = "@strangers not remote_ip 127.0.0.1\n"
+    files = 'handle /files/* {\nrespond "files"\n}\n'
+    snippet = server.folder / "shop.test.caddy"
+    snippet.write_text(f'{strangers}respond @strangers "keep out" 403\n{files}')
+    run_site(server, "site", "shop.test", "-v", "pages:/pages")
+    server.await_page("shop.test", "keep out", status=403)
+    assert f"{snippet}, line 2 doesn't guard" in server.describe("shop.test")["Error"]
+    eventually(lambda: "doesn't guard" in list_problems(server))
+    snippet.write_text(f"{strangers}handle @strangers {{\n{GUARD}}}\n{files}")
+    assert not server.describe("shop.test")["Error"]
+    warning = server.sampan("volume", "clone", "pages", "staged").stderr
+    assert f"{snippet} holds only for shop.test" in warning
+    assert "holds only" not in server.sampan("volume", "clone", "staged", "unused").stderr

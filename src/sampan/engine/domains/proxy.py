@@ -36,6 +36,7 @@ from sampan.engine.domains.own_files import OwnFiles, UnusableSnippet
 from sampan.engine.domains.routes import group_by_name, list_routes
 from sampan.engine.domains.settings import DomainSettings
 from sampan.engine.domains.sites import DomainSite, Holders, SiteFiles, Sites, plan_sites
+from sampan.engine.domains.snippet_checks import explain_defeated_guard
 from sampan.engine.domains.tracking import BriefTracking
 from sampan.errors import Conflict, InvalidArgument, NotFound
 from sampan.lib.atomicfile import write_atomic
@@ -43,6 +44,7 @@ from sampan.lib.domain_names import is_decodable
 
 _PLACE = re.compile(rf"(?:,? at )?{HOME}/{CANDIDATE}:(\d+)(?: - Error during parsing)?(?::? )?")
 _UNSERVED = "can't be served"
+_DEFEATED = "has a guard that doesn't work"
 _PREAMBLE = "adapting config using caddyfile: "
 
 
@@ -225,6 +227,9 @@ class DomainProxy:
             fault = self._judge(name, site, this, is_new=files not in {last, SiteFiles()})
             wants_snippet = bool(files.snippet)
             if not fault:
+                has_login = any(route.login is not None for route in site.routes)
+                if defeat := explain_defeated_guard(files.snippet, has_login=has_login):
+                    self.faults[name] = SiteFault(f"{files.snippet_path}, {defeat}", _DEFEATED)
                 return site
         if last and (last.snippet or not wants_snippet):
             site = replace(self.sites[name], files=last)

@@ -10,6 +10,7 @@ from sampan.cli.human import format_date, parse_seconds
 from sampan.cli.output import LIST_FORMAT, Columns, Listing
 from sampan.cli.progress import show_progress
 from sampan.client.exchange import quote
+from sampan.lib import features
 from sampan.lib.text.flags import Flag, Flags
 from sampan.lib.units import human_size
 
@@ -68,7 +69,33 @@ def run_rollback(context: Context, _flags: Flags, words: list[str]) -> int:
 
 def run_clone(context: Context, flags: Flags, words: list[str]) -> int:
     query = _make_query(flags, to=words[1], snapshot=flags.text("snapshot"))
+    if context.client.has(features.DOMAINS):
+        _warn_of_site_files(context, words[0])
     return _copy(context, words[0], "clone", query)
+
+
+def _warn_of_site_files(context: Context, volume: str) -> None:
+    """Name the files that may keep strangers from a volume's data, and won't follow its clone."""
+    containers = context.client.get("/containers/json", [("all", "1")])
+    groups = {container["Names"][0][1:]: _get_group(container) for container in containers}
+    using = {
+        _get_group(container)
+        for container in containers
+        if any(mount.get("Name") == volume for mount in container["Mounts"])
+    }
+    sites = {}
+    for row in context.client.get("/sampan/domains") if using else ():
+        if any(groups.get(target["Container"]) in using for target in row["Targets"]):
+            sites.update(dict.fromkeys(row.get("Files", ()), row["Name"]))
+    for path, name in sites.items():
+        if path.lower().endswith(".caddy"):
+            advice = "if it keeps strangers out, copy it for each name that will show the clone"
+            context.err(f"WARNING: {path} holds only for {name}; {advice}\n")
+
+
+def _get_group(container: dict[str, Any]) -> str:
+    """Return a container's Compose project, or else its id."""
+    return str(container["Labels"].get("com.docker.compose.project") or container["Id"])
 
 
 def run_rename(context: Context, _flags: Flags, words: list[str]) -> None:

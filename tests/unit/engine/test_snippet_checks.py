@@ -1,0 +1,42 @@
+"""Lines of a site's file that defeat a guard are named, and sound files pass."""
+
+import pytest
+
+from sampan.engine.domains.snippet_checks import explain_defeated_guard
+
+STRANGERS = "@out {\n not remote_ip 10.0.0.0/8\n}\n"
+FILES = "handle_path /files/* {\n file_server\n}\n"
+NOON = 'handle_errors {\n respond "Back at noon" 503\n}\n'
+
+
+@pytest.mark.parametrize(
+    ("snippet", "fault"),
+    [
+        (f"{STRANGERS}abort @out\n{FILES}", "line 4 doesn't guard the `handle_path` of line 5"),
+        (f'respond @out "no {{\n" 403 # {{\n{FILES}{STRANGERS}', "of line 3"),
+        (f"# a page\n{NOON}", "line 2 also replaces the question"),
+    ],
+)
+def test_a_defeated_guard_is_named(snippet, fault):
+    assert fault in explain_defeated_guard(snippet, has_login=True)
+
+
+@pytest.mark.parametrize(
+    "snippet",
+    [
+        f"{STRANGERS}{FILES}abort @out",
+        f"{STRANGERS}handle @out {{\n abort\n}}\n{FILES}",
+        f"{STRANGERS}abort @out\nhandle {{\n abort @out\n file_server\n}}",
+        f"{STRANGERS}abort @out\nhandle /old {{\n rewrite * /new\n}}",
+        f"@old path /old\nrespond @old 410\n{FILES}",
+        "handle_errors {\n rewrite * /error.html\n file_server\n}",
+        "handle_errors 502 {\n respond 503\n}",
+        "handle_errors {\n @down expression {err.status_code} >= 500\n respond @down 503\n}",
+    ],
+)
+def test_a_sound_snippet_passes(snippet):
+    assert not explain_defeated_guard(snippet, has_login=True)
+
+
+def test_a_site_without_a_login_may_replace_each_error():
+    assert not explain_defeated_guard(NOON, has_login=False)
