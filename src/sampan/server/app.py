@@ -224,9 +224,9 @@ class ApiServer:
         found = self._table.find(request.method, path, version)
         if found is None and not self._complete.is_set():
             await self._complete.wait()
-            if self._is_closing:
-                raise Unavailable("the engine is stopping")
             found = self._table.find(request.method, path, version)
+        if self._is_closing:  # `close` doesn't wait for a client that was accepted as it began
+            raise Unavailable("the engine is stopping")
         if found is None:
             raise PageNotFound
         route, params = found

@@ -2,6 +2,7 @@
 
 import asyncio
 import re
+import socket
 
 import pytest
 
@@ -196,3 +197,15 @@ async def test_who_waits_for_a_route_is_told_of_the_end(serve):
     await client.server.close()
     answer = await early
     assert (answer.status, answer.json["message"]) == (503, "the engine is stopping")
+
+
+async def test_a_client_that_was_accepted_as_the_server_closed_is_refused(serve):
+    client = await serve(ROUTES)
+    ours, theirs = socket.socketpair()
+    await client.server.close()
+    # asyncio gives the server a connection some turns of the loop after it has accepted it
+    await asyncio.get_running_loop().connect_accepted_socket(client.server._server, theirs)
+    reader, writer = await asyncio.open_unix_connection(sock=ours)
+    client.writers.append(writer)
+    writer.write(b"GET /hello HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n")
+    assert b"the engine is stopping" in await reader.read()
