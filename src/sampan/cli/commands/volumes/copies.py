@@ -11,6 +11,7 @@ from sampan.cli.output import LIST_FORMAT, Columns, Listing
 from sampan.cli.progress import show_progress
 from sampan.client.exchange import quote
 from sampan.lib import features
+from sampan.lib.labels import COMPOSE
 from sampan.lib.text.flags import Flag, Flags
 from sampan.lib.units import human_size
 
@@ -95,7 +96,7 @@ def _warn_of_site_files(context: Context, volume: str) -> None:
 
 def _get_group(container: dict[str, Any]) -> str:
     """Return a container's Compose project, or else its id."""
-    return str(container["Labels"].get("com.docker.compose.project") or container["Id"])
+    return str(container["Labels"].get(f"{COMPOSE}project") or container["Id"])
 
 
 def run_rename(context: Context, _flags: Flags, words: list[str]) -> None:
