@@ -121,7 +121,8 @@ def make_organisation_parser(show: Show = show_plainly) -> argparse.ArgumentPars
         help="expire after, like 90d (default: never)",
     )
     add_flag("--repository", action="append", default=[], metavar="NAME",
-             help="limit it to these repositories; * for any characters (repeatable)")  # fmt: skip
+             help="limit it to a repository, like shop or crew/shop; "
+                  "* for any characters (repeatable)")  # fmt: skip
     member = verb("member", _set_member, "add or remove a member, or set their role")
     _add_take_over(member)
     member.add_argument("user", metavar="USER", help="the account")
@@ -242,7 +243,8 @@ def _list_organisations(given: argparse.Namespace, database: HubDatabase) -> Non
 
 def _make_token(given: argparse.Namespace, database: HubDatabase) -> None:
     """Create an access token for the organisation, and print its secret value."""
-    paths = [f"{given.name}/{each}" for each in given.repository or ["*"]]
+    prefix = f"{given.name}/"
+    paths = [prefix + name.removeprefix(prefix) for name in given.repository or ["*"]]
     limits = make_limits(paths, TokenScope.WRITE if given.push else TokenScope.READ)
     expires_ns = time.time_ns() + given.ends * 10**9 if given.ends else None
 

@@ -106,6 +106,15 @@ def test_on_pages_and_by_command_line(harbour, yard, capsys):
     assert may(harbour, "yard", secret, "yard/oar") == "pull push"
 
 
+@pytest.mark.parametrize("name", ["yard/oar", "yard/o*"])
+def test_the_command_takes_a_repository_s_whole_name(harbour, yard, capsys, name):
+    root = ["--root", harbour.services.root_path]
+    assert organisation_entry(["token", *root, "--repository", name, "yard", "server"]) == 0
+    secret = capsys.readouterr().out.strip()
+    assert may(harbour, "yard", secret, "yard/oar") == "pull"
+    assert may(harbour, "yard", secret, "yard/boat") == ""
+
+
 def test_paths():
     limits = make_limits(["yard/*"], TokenScope.READ) + make_limits(
         ["yard/app-*"], TokenScope.WRITE
