@@ -261,6 +261,9 @@ def _add_user(given: argparse.Namespace, database: HubDatabase) -> None:
     hashed = Passwords().hash(_read_password(given))
     values = {"password_hash": hashed, "email": given.email, "is_admin": given.admin}
     database.write_now(users.create, given.name, **values)
+    _, account_count = database.read_now(users.list_accounts, limit=1)
+    if account_count == 1 and not given.admin:
+        sys.stderr.write("this hub has no administrator: add an account with --admin\n")
     sys.stdout.write(f"{given.name}\n")
 
 

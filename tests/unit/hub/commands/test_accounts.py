@@ -45,6 +45,12 @@ def test_accounts_are_listed_like_everything_else(hub):
     assert [row["Name"] for row in rows] == ["captain", "mate"]
 
 
+def test_a_first_account_without_admin_causes_a_warning(hub, tmp_path):
+    status, _, errors = hub("user", "add", "--password-stdin", "ann", root=tmp_path / "other")
+    assert status == 0
+    assert "this hub has no administrator" in errors
+
+
 def test_organisations_and_their_people_come_and_go(hub):
     add = ("user", "add", "--password-stdin")
     assert hub(*add, "captain") == (1, "", "the name captain is taken\n")
