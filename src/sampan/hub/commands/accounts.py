@@ -59,6 +59,7 @@ from sampan.lib.concurrency.workers import Workers
 
 EXIT_USAGE = 125
 NOT_A_MEMBER = "none"
+LINGERING_ACCESS = "a client that has just pushed or pulled can go on for up to five minutes\n"
 ROLES = [role.value for role in OrgRole]
 
 NEEDED, OPTIONAL = "needed", "optional"
@@ -270,6 +271,7 @@ def _add_user(given: argparse.Namespace, database: HubDatabase) -> None:
 def _set_password(given: argparse.Namespace, database: HubDatabase) -> None:
     hashed = Passwords().hash(_read_password(given))
     database.write_now(lambda c: users.set_password(c, users.get(c, given.name).id, hashed))
+    sys.stderr.write(LINGERING_ACCESS)
     sys.stdout.write(f"{given.name}\n")
 
 
@@ -288,6 +290,7 @@ def _unlink(connection: Connection, given: argparse.Namespace) -> None:
 def _remove_user(connection: Connection, given: argparse.Namespace) -> None:
     change = partial(users.remove, connection, given.name)
     _print_stopped(change_rights(connection, change, given.automation, holder=given.name))
+    sys.stderr.write(LINGERING_ACCESS)
 
 
 @make_action
@@ -322,6 +325,8 @@ def _set_member(given: argparse.Namespace, database: HubDatabase) -> None:
         return change_member(connection, found, given.user, role, given.automation)
 
     _print_stopped(database.write_now(work))
+    if given.role == NOT_A_MEMBER:
+        sys.stderr.write(LINGERING_ACCESS)
     sys.stdout.write(f"{given.user}\n")
 
 

@@ -7,7 +7,7 @@ from sampan.hub.accounts import organisation_tokens
 from sampan.hub.accounts.permissions import Role
 from sampan.hub.automation import schema
 from sampan.hub.automation.builds.work import BuildTokens
-from sampan.hub.commands.accounts import organisation_entry
+from sampan.hub.commands.accounts import LINGERING_ACCESS, organisation_entry
 from unit.hub.automation.local_git import tell
 from unit.hub.whole import Tool, Visitor, WholeHub, resource
 
@@ -151,5 +151,5 @@ def test_commands_say_what_they_stop(yard, tmp_path, more, capsys):
     words = ["member", "--root", str(tmp_path), "--role", "none", *more, "crew", "eddy"]
     assert organisation_entry(words) == 0
     said = "" if more else "stopped: automated builds of crew/shop\n"
-    assert capsys.readouterr() == ("eddy\n", said)
+    assert capsys.readouterr() == ("eddy\n", said + LINGERING_ACCESS)
     assert tell(yard).status == (202 if more else 403)
