@@ -35,6 +35,7 @@ from sampan.linux.tcp_counters import count_accepted
 from sampan.network.service import NodeNetworking
 from sampan.oci.reference import parse_reference
 from sampan.registry import keychain
+from sampan.registry.resolver import PullDenied
 from sampan.swarm.agent import container_spec
 from sampan.swarm.agent.container_spec import LABEL, PREDEFINED, PlacedFile
 from sampan.swarm.agent.dependencies import Dependencies
@@ -131,7 +132,10 @@ class ContainerController(Collaborator):
             if not await self._is_image_present(image):
                 await self.engine.shared.fetch_archive(self.task)
             if not await self._is_image_present(image):
-                raise NotFound(f"image {image} can't be pulled: {error.message}") from error
+                why = error.message
+                if isinstance(error, PullDenied) and not credentials:
+                    why += " (the service has no login: give it yours with --with-registry-auth)"
+                raise NotFound(f"image {image} can't be pulled: {why}") from error
 
     async def _is_image_present(self, image: str) -> bool:
         try:
