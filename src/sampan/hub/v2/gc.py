@@ -14,7 +14,9 @@ A collection, in this order, each step by small transactions:
     3. links from a repository to a blob that none of its manifests refers to, lease over; then
        repositories that a push began and that have nothing
     4. blobs that no repository has, lease over; blobs left `arriving`; then their bytes
-    5. bytes without a row, as old as a lease
+
+Bytes without a row are only counted. A row comes before its bytes and outlasts them, so they may
+belong to another database: one that isn't restored yet, or whose URL was left out.
 
 What keeps a push safe: whoever relies on a row renews its `touched_ns` in the same transaction, and
 every removal here states the age once more in its WHERE, so that of a push and a removal one sees
@@ -22,7 +24,7 @@ the other. Bytes are removed only in state `deleting`, which no push leaves: it 
 A collection that was killed leaves `deleting` rows, which the next one finishes first.
 
 Everything here blocks and runs in one worker thread, or in `sampan hub gc` beside a running hub;
-steps 4 and 5 of two collections take turns by the sweep lock.
+in step 4, two collections take turns by the sweep lock.
 """
 
 import logging
@@ -63,7 +65,6 @@ from sampan.hub.db.schema import (
 )
 from sampan.hub.storage.driver import StorageDriver, StoredBlob
 from sampan.hub.v2.releases import is_referenced, is_unkept
-from sampan.hub.v2.repositories import get_dialect_insert
 from sampan.lib.log import fields
 from sampan.lib.structs import Collaborator
 from sampan.lib.units import NANOS
@@ -113,7 +114,7 @@ class HubGarbageCollector(Collaborator, kw_only=True):
             partial(_drop, table=repository_blobs, unneeded=_is_unneeded(cut))
         )
         self.database.write_now(_drop_pending, cut)
-        self._condemn_strays(cut)
+        self._log_strays(cut)
         found.blobs, found.size_bytes = self._sweep_blobs(_is_garbage(cut))
         log.info(fields("garbage collected", **asdict(found)))
         return found
@@ -212,14 +213,16 @@ class HubGarbageCollector(Collaborator, kw_only=True):
             count += 1
         return count
 
-    def _condemn_strays(self, cut: int) -> None:
-        """Give bytes without a row one in state `deleting`; a push that claims it first wins."""
+    def _log_strays(self, cut: int) -> None:
+        """Log the number and size of the stored blobs that have no row."""
+        sizes: list[int] = []
         old = (blob for blob in self.storage.list() if blob.modified_ns < cut)
         while not self._stopping.is_set() and (batch := list(islice(old, BATCH))):
             known = self.database.read_now(_list_known, batch=batch)
-            strays = [blob for blob in batch if blob.digest not in known]
-            if strays:
-                self.database.write_now(_condemn, strays=strays)
+            sizes += [blob.size for blob in batch if blob.digest not in known]
+        if sizes:
+            event = "blobs kept that the database doesn't know"
+            log.info(fields(event, blobs=len(sizes), size_bytes=sum(sizes)))
 
     def _sweep_blobs(self, garbage: ColumnElement[bool]) -> tuple[int, int]:
         """Remove the blobs that match `garbage`, in batches; return their number and bytes."""
@@ -313,16 +316,3 @@ def _list_known(connection: Connection, batch: list[StoredBlob]) -> set[str]:
     """Return the digests of the batch's blobs that have a row in the database."""
     asked = select(blobs.c.digest).where(blobs.c.digest.in_([blob.digest for blob in batch]))
     return set(connection.scalars(asked))
-
-
-def _condemn(connection: Connection, strays: list[StoredBlob]) -> None:
-    """Mark stored blobs that the database doesn't know for deletion, by inserting rows."""
-    make = get_dialect_insert(connection)
-    for stray in strays:
-        connection.execute(
-            make(blobs)
-            .values(
-                digest=stray.digest, size=stray.size, state=DELETING, created_ns=0, touched_ns=0
-            )
-            .on_conflict_do_nothing()
-        )

@@ -165,16 +165,14 @@ def test_a_claim_that_nobody_went_on_with_is_removed(hub):
     assert states(hub) == {}
 
 
-def test_bytes_that_no_row_knows_are_removed_when_old(hub):
-    stray, new = hub.root / "stray", hub.root / "new"
-    for path in (stray, new):
-        path.write_bytes(path.name.encode())
-        hub.storage.put(digest_of(path.name.encode()), path)
-    then = time.time() - 5 * LEASE_S
-    os.utime(hub.storage.local_path(digest_of(b"stray")), (then, then))
-    hub.collect(0)
-    assert blob_files(hub) == {digest_of(b"new")}
-    assert states(hub) == {}
+def test_bytes_that_no_row_knows_are_kept(hub, caplog):
+    caplog.set_level("INFO")
+    digest = hub.push_blob(b"of another database")
+    hub.execute(delete(repository_blobs))
+    hub.execute(delete(blobs))
+    hub.collect(5)
+    assert blob_files(hub) == {digest}
+    assert "blobs kept that the database doesn't know blobs=1 size_bytes=19" in caplog.text
 
 
 def test_old_uploads_go_and_fresh_ones_stay(hub):
