@@ -75,7 +75,8 @@ class Blobs(Collaborator, kw_only=True):
     async def get_size(self, repository: str, digest: str, *, renews: bool) -> int:
         """Return the size of a blob that the repository may read. Raises BlobUnknown.
 
-        With `renews` the blob's lease is renewed, since a push may now rely on it.
+        With `renews` the blob's lease is renewed and its bytes must be in the storage, since a
+        push may now rely on it.
         """
 
         def renew(connection: Connection) -> bool:
@@ -88,7 +89,13 @@ class Blobs(Collaborator, kw_only=True):
         is_old = link.touched_ns < time.time_ns() - self.lease_s * 10**9 // RENEW_SHARE
         if renews and (is_old or link.is_released) and not await self.database.write(renew):
             raise BlobUnknown(digest)
+        if renews and not await self._is_stored(digest, link.size):
+            raise BlobUnknown(digest)
         return link.size
+
+    async def _is_stored(self, digest: str, size: int) -> bool:
+        """Return whether the storage has the whole blob: after a restore, a row is no proof."""
+        return await self.workers.run(self.storage.find_size, digest) == size
 
     async def commit(self, wanted: VerifiedUpload, staged: Path, check: Check) -> None:
         """Store a checked file as a blob of the repository; the file is gone afterwards.
@@ -155,6 +162,9 @@ class Blobs(Collaborator, kw_only=True):
             check(connection)
             return True
 
+        link = await self.database.read(repositories.find_link, source, digest)
+        if link is None or not await self._is_stored(digest, link.size):
+            return False
         return await self.database.write(run)
 
     async def unlink(self, repository: str, digest: str) -> None:

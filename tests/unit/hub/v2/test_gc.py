@@ -197,6 +197,19 @@ def test_pushing_again_mends_a_lost_file(hub):
     assert hub.get(f"/v2/team/app/blobs/{digest}").body == b"lost"
 
 
+@pytest.mark.parametrize("is_cut_short", [False, True])
+def test_a_pusher_is_asked_for_a_damaged_file(hub, is_cut_short):
+    digest = hub.push_blob(b"lost")
+    if is_cut_short:
+        os.truncate(hub.storage.local_path(digest), 2)
+    else:
+        hub.storage.remove(digest)
+    assert hub.head(f"/v2/team/app/blobs/{digest}").status == 404
+    assert hub.mount(digest, "team/other").status == 202
+    hub.push_blob(b"lost")
+    assert hub.mount(digest, "team/other").status == 201
+
+
 def fill_disk(monkeypatch):
     left = SimpleNamespace(f_frsize=1, f_bavail=RESERVE_BYTES)
     monkeypatch.setattr(disk_reserve.os, "statvfs", lambda _path: left)
