@@ -181,3 +181,20 @@ def test_a_volume_stays_when_the_new_image_no_longer_declares_it(engine, registr
     engine.sampan("start", "store")
     await_word(engine, "store", "two")
     assert inspect(engine, "store", mounts) == before
+
+
+def test_an_update_waits_while_a_mounted_path_is_gone(engine, registry, tmp_path):
+    checkout = tmp_path / "checkout"
+    (checkout / "pages").mkdir(parents=True)
+    (checkout / "pages/index.html").write_text("home")
+    (checkout / "app.conf").write_text("private")
+    mounts = [f"-v{checkout}/{name}:/{name}:ro" for name in ("empty", "pages", "app.conf")]
+    image = registry.release("site:latest", "one")
+    options = ("--name=site", "-lorg.sampan.update=digest", *QUICK, *mounts)
+    engine.sampan("run", "-d", *options, image, "sh", "/main")
+    checkout.rename(tmp_path / "moved")
+    registry.release("site:latest", "two")
+    refusal = f"no longer has {checkout}/app.conf, {checkout}/pages, which site"
+    eventually(lambda: checkout.exists() or refusal in engine.log.read_text())
+    assert not checkout.exists()
+    assert engine.sampan("exec", "site", "cat", "/app.conf").stdout == "private"

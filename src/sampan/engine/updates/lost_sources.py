@@ -1,0 +1,55 @@
+"""Refuse an update that would put an empty folder in the place of a container's mounted files.
+
+A running container keeps a mounted file that the host has deleted, as with a CI job's checkout,
+and a folder that the host has moved. The next start makes an empty folder at the missing path.
+No undo could bring the files back, since the old container loses them when it stops.
+"""
+
+import os
+from collections.abc import Sequence
+from pathlib import Path
+
+from sampan.engine.containers.record import Container, MountPoint
+from sampan.errors import Conflict
+from sampan.linux.beneath import open_beneath
+
+
+class SourcesLost(Conflict):
+    def __init__(self, old: Container, paths: Sequence[str]) -> None:
+        super().__init__(
+            f"the host no longer has {', '.join(sorted(paths))}, which {old.name} needs: "
+            "a new container would get an empty folder there",
+            hint="put the files back, or deploy from a folder that stays",
+        )
+
+
+def check_sources(old: Container, mounts: Sequence[MountPoint], *, with_folders: bool) -> None:
+    """Raise SourcesLost if one of the new `mounts` lacks its source where `old` has a file.
+
+    `with_folders` also counts folders with content, which a user may move away on purpose. Blocks.
+    """
+    if not old.state.pid:
+        return
+    bound = {mount.destination for mount in old.mounts if mount.type == "bind"}
+    lost = [
+        mount.source
+        for mount in mounts
+        if mount.type == "bind"
+        and mount.destination in bound
+        and not Path(mount.source).exists()
+        and _has_content(old.state.pid, mount.destination, with_folders=with_folders)
+    ]
+    if lost:
+        raise SourcesLost(old, lost)
+
+
+def _has_content(pid: int, destination: str, *, with_folders: bool) -> bool:
+    try:
+        descriptor = open_beneath(Path(f"/proc/{pid}/root"), destination, os.O_PATH)
+    except (FileNotFoundError, ProcessLookupError, PermissionError):
+        return False  # the container has ended, or its runtime hides its files
+    try:
+        seen = Path(f"/proc/self/fd/{descriptor}")
+        return not seen.is_dir() or (with_folders and any(seen.iterdir()))
+    finally:
+        os.close(descriptor)
