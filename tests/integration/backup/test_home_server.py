@@ -206,9 +206,8 @@ def test_all_files_of_a_project_come_back(engine, tmp_path, client):
             engine.call("POST", "/sampan/definitions", {"Containers": [container]})
     engine.sampan("backup")
     shutil.rmtree(shop)
-    assert f"{shop}/compose.yaml isn't on this machine" in refuse(
-        engine.sampan, "backup", "--dry-run"
-    )
+    warnings = engine.sampan("backup", "--dry-run").stderr
+    assert f"{shop}/compose.yaml isn't on this machine" in warnings
     engine.sampan("restore")
     assert {name: (shop / name).read_text() for name in files} == files
 

@@ -81,12 +81,12 @@ def test_an_sqlite_file_is_not_parted_from_its_log_in_silence(engine, tmp_path):
     assert (tmp_path / "copy").exists()
 
 
-def test_a_saved_compose_file_that_has_moved_is_a_lack(engine, tmp_path):
+def test_a_saved_compose_file_that_is_gone_is_advice_and_its_backup_stays(engine, tmp_path):
     shop = tmp_path / "shop"
     write_files(shop, {".env": "A=1"})
     engine.sampan(*write_project(shop, {"db": {"image": BUSYBOX, "command": "true"}}), "create")
     engine.sampan("backup")
     shop.rename(tmp_path / "moved")
-    assert f"{shop}/compose.yaml: it is gone" in refuse(engine.sampan, "backup")
-    assert "it is gone" in engine.sampan("backup", "--dry-run", check=False).stdout
-    assert "it is gone" not in engine.sampan("backup", "--dry-run", "--exclude", shop).stdout
+    engine.sampan("backup", "--keep", "last=1")
+    assert len(list_backups(engine)) == 2
+    assert f"{shop}/compose.yaml is gone" in engine.sampan("status", check=False).stdout

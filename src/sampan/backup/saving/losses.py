@@ -63,18 +63,12 @@ class KnownPlaces:
 
     def find_lost(self, engine: EngineData) -> dict[str, str]:
         """Return by their names why some places aren't what their paths lead to: they lack a file
-        system that they had, a saved Compose file is gone, or a running container has another
-        folder.
+        system that they had, or a running container has another folder.
         """
         mounted = _list_disks(list_mounts_below(Path("/")), self._list_known_disks())
         lost = {}
         for source in self._sources:
             known = self._known.get(source.name)
-            if known and source.left_out == ELSEWHERE:
-                lost[source.name] = (
-                    "it is gone: if it has moved, run `sampan compose up -d --force-recreate` "
-                    "in its present folder"
-                )
             for disk in known.disks if known else ():
                 if disk not in mounted and not is_within(disk, source.excluded):
                     lost[source.name] = (
@@ -93,17 +87,21 @@ class KnownPlaces:
     ) -> dict[str, str]:
         """Return for each path that no container uses any more which of the `backups` has it.
 
-        A path that was deleted together with its containers isn't missed.
+        A path that was deleted together with its containers isn't missed. A Compose file that is
+        gone while its containers exist is: it may have moved, or have been in a CI job's checkout.
         """
         mounted = _list_disks(list_mounts_below(Path("/")), self._list_known_disks())
         left_out = [os.path.realpath(name) for name in excluded if name.startswith("/")]
+        gone = {source.path for source in self._sources if source.left_out == ELSEWHERE}
+        used = self._listed - gone
         dropped = {}
         for path, known in self._known.items():
-            if path[0] != "/" or path in self._listed or is_within(path, left_out):
+            if path[0] != "/" or path in used or is_within(path, left_out):
                 continue
             is_kept = known.has_data and not known.is_passing and known.backup in backups
             is_missed = known.is_dropped or os.path.lexists(path) or set(known.disks) - mounted
-            if is_kept and is_missed and not any(tree.holds(path) for tree in trees):
+            is_saved = any(tree.holds(path) for tree in trees)
+            if is_kept and (is_missed or path in gone) and not is_saved:
                 dropped[path] = known.backup
         return dropped
 
@@ -149,7 +147,8 @@ class KnownPlaces:
         names = {source.name for source in self._sources}
         # A project may come back after `down`, and its disk may not.
         kept = {name: known for name, known in self._known.items() if name in names or known.disks}
-        kept |= {path: replace(self._known[path], is_dropped=True) for path in dropped}
+        unused = set(dropped) - names
+        kept |= {path: replace(self._known[path], is_dropped=True) for path in unused}
         write_record(self._file, kept)
 
 

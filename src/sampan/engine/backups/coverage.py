@@ -7,6 +7,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from sampan.engine.backups.model import BackupRun, ServerSetup
+from sampan.engine.backups.project_files import list_compose_files
 from sampan.engine.backups.results import BackupResults
 from sampan.engine.backups.sources import (
     EXCLUDED,
@@ -106,13 +107,22 @@ class BackupCoverage(Collaborator, kw_only=True):
         """Return what `status` mentions about the backups, besides the data that they lack."""
         if not (await self.results.read_settings()).repository:
             return []
-        advice = list(map(Advice, explain_idle_dumps(await self.locate_data())))
+        engine = await self.locate_data()
+        advice = list(map(Advice, explain_idle_dumps(engine)))
         for name, backup in self.results.state.emptied.items():
             text = f"{explain_emptied(name, backup)}. If it may be empty, say so"
             advice.append(Advice(text, shlex.join(["sampan", "backup", "--include", name])))
+        dropped = dict(self.results.state.dropped)
+        named = {file for user in engine.users for file in list_compose_files(user.labels)}
+        for file in sorted(named & dropped.keys()):
+            text = (
+                f"{file} is gone; backup {dropped.pop(file)} has it, and stays. If it has moved, "
+                "run `sampan compose up -d --force-recreate` there. If it isn't needed, say so"
+            )
+            advice.append(Advice(text, shlex.join(["sampan", "backup", "--exclude", file])))
         advice += [
             Advice(f"{text}. To go on saving them", "sampan backup --include PATH")
-            for text in explain_dropped(self.results.state.dropped)
+            for text in explain_dropped(dropped)
         ]
         return advice
 

@@ -176,8 +176,8 @@ def explain_dropped(dropped: Mapping[str, str]) -> list[str]:
         paths = sorted(path for path in dropped if dropped[path] == backup)
         names = ", ".join(paths[:4]) + (f" and {len(paths) - 4} more" if paths[4:] else "")
         sentences.append(
-            f"No longer saved, since no container uses them: {names}. Backup {backup} has them, "
-            "and stays"
+            f"No longer saved, since they are gone or no container uses them: {names}. "
+            f"Backup {backup} has them, and stays"
         )
     return sentences
 
