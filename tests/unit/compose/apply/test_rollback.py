@@ -2,6 +2,8 @@
 
 from types import SimpleNamespace
 
+import pytest
+
 from sampan.compose.apply.conditions import COMPLETED
 from sampan.compose.apply.rollback import Rollback
 from sampan.compose.model.labels import DEPENDENCIES, SERVICE
@@ -29,3 +31,24 @@ def test_a_service_that_was_changed_again_does_not_follow_its_migration():
     rollback = Rollback(api, "shop", ["migrate"], with_data=True)
     assert rollback.versions.keys() == {"migrate", "web"}
     assert rollback.left_ahead == {"worker"}
+
+
+@pytest.mark.parametrize(
+    ("restarts", "is_running", "is_by_client"),
+    [(1, False, False), (0, False, True), (1, True, True)],
+)
+def test_a_restart_by_policy_before_the_stop_is_no_other_command(
+    restarts, is_running, is_by_client
+):
+    inspected = {"State": {"StartedAt": "earlier"}}
+    api = SimpleNamespace(
+        list_changes=lambda _: [make_change(1, "web")],
+        list_containers=lambda *_, **__: [{"Id": "web", "Labels": make_labels("web")}],
+        find_image=bool,
+        inspect_container=lambda _: inspected,
+        return_data=lambda *_: {},
+    )
+    rollback = Rollback(api, "shop", ["web"], with_data=True)
+    rollback.return_data(dry_run=False)
+    inspected.update(RestartCount=restarts, State={"StartedAt": "later", "Running": is_running})
+    assert rollback._has_run_again(*rollback.replaced) == is_by_client

@@ -3,6 +3,7 @@
 from types import SimpleNamespace
 from unittest.mock import AsyncMock
 
+import pytest
 from msgspec.structs import replace
 
 from sampan.engine.containers.record import RunState
@@ -11,16 +12,20 @@ from sampan.lib.go import gotime
 from unit.engine.containers.samples import container
 
 
-async def test_it_is_reported_at_rest_and_later_work_does_not_hide_it(shared, registry):
+def make_changes(shared, web):
     migration = container("migrate", state=RunState(started_ns=5, finished_ns=6))
-    web = container("web", state=RunState(pid=7, started_ns=gotime.now_ns()))
     histories = SimpleNamespace(
         has_changes=lambda key: key == web.history_key,
         find_half_done=lambda _: SimpleNamespace(Replaced=[SimpleNamespace(Id=web.id)]),
         list_migrated=lambda *_: [migration],
         find_left_stopped=AsyncMock(return_value=([], 0)),
     )
-    changes = BrokenOffChanges(**shared, histories=histories, _began_ns=1)
+    return BrokenOffChanges(**shared, histories=histories, _began_ns=1)
+
+
+async def test_it_is_reported_at_rest_and_later_work_does_not_hide_it(shared, registry):
+    web = container("web", state=RunState(pid=7, started_ns=gotime.now_ns()))
+    changes = make_changes(shared, web)
     await registry.add(web)
     assert await changes.find_problems() == [], "a container has only just been started"
     for started_ns in (1, gotime.now_ns()):
@@ -42,3 +47,11 @@ def test_a_deploy_also_waits_for_a_migration_that_was_restarted():
     assert list_awaited_runs([web, replace(migration, restart_count=1)])
     looping = replace(migration, state=RunState(restarting=True), restart_count=9)
     assert not list_awaited_runs([web, looping])
+
+
+@pytest.mark.parametrize("is_looping", [True, False])
+async def test_a_crash_loop_does_not_hide_it_but_a_recent_end_does(shared, registry, is_looping):
+    state = RunState(restarting=is_looping, finished_ns=gotime.now_ns())
+    web = replace(container("web", state=state), restart_count=3)
+    await registry.add(web)
+    assert bool(await make_changes(shared, web).find_problems()) == is_looping
