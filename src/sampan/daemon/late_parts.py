@@ -44,7 +44,7 @@ from sampan.engine.volume_copies import VolumeCopier
 from sampan.recorder.recorder import Recorder
 from sampan.recorder.routes import RecorderRouter
 from sampan.recorder.settings import parse_recording
-from sampan.recorder.swarm_leader import LeaderWatch, MembershipWatch
+from sampan.recorder.swarm_leader import make_leader_watch, make_membership_watch
 from sampan.registry.client import Registries
 from sampan.registry.login import RegistryLogins
 from sampan.server.routers.backups import make_backup_routes
@@ -104,9 +104,9 @@ async def make_late_parts(
     await pauses.end_visible(results.folder / "paused.json")
     advise_on_firewall(core)
     recorder = _start_recorder(core, parts, containers, coverage)
-    leader = LeaderWatch(swarm.is_leaderless, recorder.recorder.problems.open)
-    membership = MembershipWatch(swarm.standing, recorder.recorder.problems.open)
-    core.events.watches.extend([leader.make_watch(), membership.make_watch()])
+    leader = make_leader_watch(swarm.is_leaderless, recorder.recorder.problems.open)
+    membership = make_membership_watch(swarm.standing, recorder.recorder.problems.open)
+    core.events.watches.extend([leader, membership])
     networks = _make_networks(core, parts, swarm)
     definitions = DefinitionService(
         containers=containers.definitions,

@@ -3,13 +3,18 @@
 import time
 from collections.abc import Callable, Container
 
+from msgspec import field
+from msgspec.structs import replace
+
 from sampan.engine.findings import ProblemFinding, ProblemWatch
 from sampan.lib.structs import Collaborator
 from sampan.wire.swarm_views import SwarmStanding
 
 LASTING_S = 75.0  # longer than an election, or a manager's restart
-_SHUT_OUT = {"locked": "sampan swarm unlock", "error": "sampan info"}  # commands, by node state
-_FINDING = ProblemFinding(
+STARTING_S = 30.0  # for a new daemon to start its swarm and hear from a manager
+_COMMANDS = {"locked": "sampan swarm unlock", "error": "sampan info"}  # by node state
+_SHUT_OUT = ProblemFinding("this node", "was shut out of its swarm", command="sampan info")
+_NO_LEADER = ProblemFinding(
     "the swarm",
     "had no leader",
     "no task is replaced until more than half of its managers reach each other",
@@ -17,42 +22,43 @@ _FINDING = ProblemFinding(
 )
 
 
-class LeaderWatch(Collaborator):
-    is_leaderless: Callable[[], bool]
+class LastingFault(Collaborator):
+    """Reports a fault once it has lasted, and keeps its problem open while a new daemon starts."""
+
+    find_now: Callable[[], ProblemFinding | None]
+    presumed: ProblemFinding  # stands for the problem that an earlier daemon has left open
     problems: Container[str]  # the open ones' subjects
+    _began_s: float = field(default_factory=time.monotonic)
+    _was_seen: bool = False
     _since_s: float | None = None
 
-    def make_watch(self) -> ProblemWatch:
-        return ProblemWatch("swarm's leader", self._find, "no longer lacked a leader")
-
-    async def _find(self) -> list[ProblemFinding]:
-        if not self.is_leaderless():
+    async def find(self) -> list[ProblemFinding]:
+        now_s = time.monotonic()
+        is_open = self.presumed.subject in self.problems
+        finding = self.find_now()
+        if finding is None:
             self._since_s = None
-            return []
+            is_unknown = not self._was_seen and now_s - self._began_s < STARTING_S
+            return [self.presumed] if is_open and is_unknown else []
+        self._was_seen = True
         if self._since_s is None:
-            self._since_s = time.monotonic()
-        is_lasting = time.monotonic() - self._since_s >= LASTING_S
-        return [_FINDING] if is_lasting or _FINDING.subject in self.problems else []
+            self._since_s = now_s
+        return [finding] if is_open or now_s - self._since_s >= LASTING_S else []
 
 
-class MembershipWatch(Collaborator):
-    """Reports a node that is locked, was removed from its swarm, or can't take part in it."""
+def make_leader_watch(is_leaderless: Callable[[], bool], problems: Container[str]) -> ProblemWatch:
+    fault = LastingFault(lambda: _NO_LEADER if is_leaderless() else None, _NO_LEADER, problems)
+    return ProblemWatch("swarm's leader", fault.find, "no longer lacked a leader")
 
-    get_standing: Callable[[], SwarmStanding]
-    problems: Container[str]  # the open ones' subjects
-    _since_s: float | None = None
 
-    def make_watch(self) -> ProblemWatch:
-        return ProblemWatch("swarm's membership", self._find, "was no longer shut out")
+def make_membership_watch(
+    get_standing: Callable[[], SwarmStanding], problems: Container[str]
+) -> ProblemWatch:
+    """Watch for a node that is locked, was removed from its swarm, or can't take part in it."""
+    fault = LastingFault(lambda: _find_shut_out(get_standing()), _SHUT_OUT, problems)
+    return ProblemWatch("swarm's membership", fault.find, "was no longer shut out")
 
-    async def _find(self) -> list[ProblemFinding]:
-        standing = self.get_standing()
-        if standing.LocalNodeState not in _SHUT_OUT:
-            self._since_s = None
-            return []
-        if self._since_s is None:
-            self._since_s = time.monotonic()
-        command = _SHUT_OUT[standing.LocalNodeState]
-        finding = ProblemFinding("this node", "was shut out of its swarm", standing.Error, command)
-        is_lasting = time.monotonic() - self._since_s >= LASTING_S
-        return [finding] if is_lasting or finding.subject in self.problems else []
+
+def _find_shut_out(standing: SwarmStanding) -> ProblemFinding | None:
+    command = _COMMANDS.get(standing.LocalNodeState)
+    return replace(_SHUT_OUT, detail=standing.Error, command=command) if command else None

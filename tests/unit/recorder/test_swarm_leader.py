@@ -12,8 +12,8 @@ from unit.recorder.recorders import open_recorder
 async def test_a_lasting_lack_of_a_leader_is_a_problem(shared, monkeypatch):
     is_leaderless = True
     async with open_recorder(shared) as recorder:
-        watch = swarm_leader.LeaderWatch(lambda: is_leaderless, recorder.problems.open)
-        recorder.events.watches.append(watch.make_watch())
+        watch = swarm_leader.make_leader_watch(lambda: is_leaderless, recorder.problems.open)
+        recorder.events.watches.append(watch)
         await recorder.refresh()
         assert not recorder.problems.open, "an election takes a moment"
         for lasting_s in (0, 75):  # an open problem stays, as after a restart
@@ -36,13 +36,20 @@ async def test_status_names_a_fault_before_it_is_a_problem(shared):
 async def test_a_node_that_stays_shut_out_is_a_problem(shared, monkeypatch):
     state = "error"
     async with open_recorder(shared) as recorder:
-        watch = swarm_leader.MembershipWatch(
+        watch = swarm_leader.make_membership_watch(
             lambda: SwarmStanding(LocalNodeState=state), recorder.problems.open
         )
-        recorder.events.watches.append(watch.make_watch())
+        recorder.events.watches.append(watch)
         await recorder.refresh()
         assert not recorder.problems.open, "the owner may be about to leave or unlock"
         monkeypatch.setattr(swarm_leader, "LASTING_S", 0)
         for state in ("error", "inactive", "locked", "active"):
             await recorder.refresh()
             assert ("this node" in recorder.problems.open) == (state in {"error", "locked"})
+
+
+async def test_a_restart_does_not_end_the_problem_before_the_swarm_has_started(monkeypatch):
+    watch = swarm_leader.make_membership_watch(SwarmStanding, {"this node"})
+    assert await watch.find()
+    monkeypatch.setattr(swarm_leader, "STARTING_S", 0)
+    assert not await watch.find()
