@@ -10,7 +10,7 @@ import subprocess
 import threading
 import time
 from collections import Counter, deque
-from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
+from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
 from contextlib import closing, suppress
 from functools import cached_property
 from pathlib import Path
@@ -53,6 +53,7 @@ class ResticSnapshot(Struct, dict=True):
     """`short_id` is a snapshot's name in backups, also after restic has changed its `id`.
 
     `lost_parts` are the snapshots that a backup's index names and the repository lacks.
+    `changed_parts` have other files than when the backup was made.
     """
 
     id: str
@@ -61,7 +62,9 @@ class ResticSnapshot(Struct, dict=True):
     hostname: str = ""
     tags: list[str] = []
     original: str = ""  # its id before `restic copy`, `tag` or `rewrite`
+    tree: str = ""  # the hash of its files, which `copy` and `tag` keep
     lost_parts: frozenset[str] = frozenset()
+    changed_parts: frozenset[str] = frozenset()
 
     @cached_property
     def facts(self) -> dict[str, str]:
@@ -75,7 +78,15 @@ class ResticSnapshot(Struct, dict=True):
 
     @property
     def problem_count(self) -> int:
-        return int(self.facts["problems"]) + len(self.lost_parts)
+        return int(self.facts["problems"]) + len(self.lost_parts) + len(self.changed_parts)
+
+    def check_parts(self, trees: Mapping[str, str]) -> None:
+        """Note the lost and changed parts, given each present snapshot's tree by its name."""
+        self.lost_parts = self.parts.difference(trees)
+        if "trees" in self.facts:  # earlier releases didn't record them
+            saved = self.facts["trees"].split("+")
+            present = self.parts - self.lost_parts
+            self.changed_parts = frozenset(part for part in present if trees[part][:8] not in saved)
 
 
 class ResticFile(Struct):
@@ -234,8 +245,10 @@ class Restic:
             if first_name and first_name not in ids:
                 ids[first_name] = snapshot.id
                 snapshot.short_id = first_name
+        trees = {snapshot.short_id: snapshot.tree for snapshot in snapshots}
+        trees |= {snapshot.id[:8]: snapshot.tree for snapshot in snapshots}
         for snapshot in snapshots:
-            snapshot.lost_parts = snapshot.parts.difference(ids)
+            snapshot.check_parts(trees)
         self._present_ids = ids
         return snapshots
 

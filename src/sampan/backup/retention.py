@@ -72,4 +72,4 @@ def _name_slot(backup: ResticSnapshot, period: str) -> object:
 def _list_lacks(backup: ResticSnapshot) -> set[str]:
     unknown = "" if backup.facts["problems"] == "0" else backup.id  # the first release didn't tell
     lacks = set(backup.facts.get("lacks", unknown).split("+")) - {""}
-    return lacks | backup.lost_parts
+    return lacks | backup.lost_parts | backup.changed_parts

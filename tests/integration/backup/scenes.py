@@ -26,16 +26,23 @@ def run_restic(repository, *words, key=KEY, stdin=b""):
     )
 
 
+def seal(text, key):
+    """Encrypt and sign a file of a repository with a key of 64 bytes."""
+    nonce = b"n" * 16
+    secret = Cipher(algorithms.AES(key[:32]), modes.CTR(nonce)).encryptor().update(text)
+    pad = Cipher(algorithms.AES(key[32:48]), modes.ECB()).encryptor().update(nonce)
+    return nonce + secret + Poly1305.generate_tag(key[48:] + pad, secret)
+
+
 def cheapen_key(repository, key=KEY):
     """Store the repository's key anew, so that restic derives it at once and not in half a second.
 
     The format is that of restic's design document.
     """
-    master, salt, nonce = run_restic(repository, "cat", "masterkey", key=key), bytes(64), b"n" * 16
+    master = run_restic(repository, "cat", "masterkey", key=key)
+    salt = bytes(64)
     derived = hashlib.scrypt(key.encode(), salt=salt, n=2, r=1, p=1, dklen=64)
-    secret = Cipher(algorithms.AES(derived[:32]), modes.CTR(nonce)).encryptor().update(master)
-    pad = Cipher(algorithms.AES(derived[32:48]), modes.ECB()).encryptor().update(nonce)
-    sealed = nonce + secret + Poly1305.generate_tag(derived[48:] + pad, secret)
+    sealed = seal(master, derived)
     texts = {"salt": base64.b64encode(salt).decode(), "data": base64.b64encode(sealed).decode()}
     file = json.dumps({"kdf": "scrypt", "N": 2, "r": 1, "p": 1, **texts}).encode()
     for old in (repository / "keys").iterdir():

@@ -91,7 +91,8 @@ class BackupWriter:
         """Make the backup, and return its outcome without the errors."""
         session, index = self._session, self._index
         dumps = self._plan_dumps()
-        known = {one.facts.get("image", ""): one.short_id for one in self._earlier}
+        untouched = [part for part in self._earlier if not part.original]  # by `restic rewrite`
+        known = {part.facts.get("image", ""): part.short_id for part in untouched}
         self._steps.total = len(dumps) + 1 + len(self._list_images().keys() - known.keys())
         self._steps.total += session.settings.keep != retention.KEEP_ALL
         self._restic.unlock()
@@ -237,10 +238,13 @@ class BackupWriter:
         serials = (int(one.facts.get("serial", 0)) for one in self._own)
         volumes = sum(bool(tree.volume) for tree in index.trees)
         size_bytes = sum(tree.size_bytes for tree in index.trees)
+        parts = {*self._reader.parts, *index.images.values(), *index.dumps.values()}
+        listed = self._restic.list_snapshots()  # `restic backup` doesn't report a snapshot's tree
         facts = {
             "sampan": "index",
             "serial": max(serials, default=0) + 1,
-            "parts": "+".join({*self._reader.parts, *index.images.values(), *index.dumps.values()}),
+            "parts": "+".join(parts),
+            "trees": "+".join(part.tree[:8] for part in listed if part.short_id in parts),
             "volumes": volumes,
             "containers": len(self._containers),
             "size": size_bytes,
