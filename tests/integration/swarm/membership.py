@@ -64,8 +64,9 @@ class Lab:
         await node.init(InitRequest(**self.where(name), **options))
         return node
 
-    async def force(self, name):
-        await self.nodes[name].init(InitRequest(**self.where(name), ForceNewCluster=True))
+    async def force(self, name, **options):
+        request = InitRequest(**self.where(name), ForceNewCluster=True, **options)
+        await self.nodes[name].init(request)
 
     async def join(self, name, at, role="", *, token="", files=None):
         node, token = self.new(name, files), token or self.token(at, role)

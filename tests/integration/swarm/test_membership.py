@@ -135,7 +135,9 @@ async def test_lost_quorum_is_said_and_mended_by_force(nodes):
     again = await nodes.restart("one")  # etcd serves nobody until there's a quorum
     with pytest.raises(Unavailable, match="Manager is being prepared"):
         again.store()
-    await nodes.force("one")
+    await nodes.force("one", AutoLockManagers=True)
+    assert again.cluster().unlock_key
+    await until(lambda: again._files.is_locked)
     await write(again)
     assert list(again.manager_states()) == [again.node_id]
     assert node_of(again, worker.node_id) is not None

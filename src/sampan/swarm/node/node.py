@@ -63,6 +63,10 @@ ATTEMPTS = 5  # to reach a manager, before `join` says that none is there
 PERIOD_S = 0.02
 
 
+def _add_autolock(spec: SwarmSpec) -> SwarmSpec:
+    return replace(spec, EncryptionConfig=replace(spec.EncryptionConfig, AutoLockManagers=True))
+
+
 class SwarmNode:
     def __init__(
         self,
@@ -131,11 +135,12 @@ class SwarmNode:
             defaults.parse_availability(request.Availability)
             await check_init(self._duties.external, force_new_cluster=request.ForceNewCluster)
             if self._identity is not None:
-                return await self._force_new_cluster(where)
-            spec = request.Spec
-            if request.AutoLockManagers:
-                locking = replace(spec.EncryptionConfig, AutoLockManagers=True)
-                spec = replace(spec, EncryptionConfig=locking)
+                node_id = await self._force_new_cluster(where)
+                if request.AutoLockManagers:
+                    cluster = self.cluster()
+                    await self.update(_add_autolock(cluster.spec), cluster.version, Rotations())
+                return node_id
+            spec = _add_autolock(request.Spec) if request.AutoLockManagers else request.Spec
             spec, root = await fetch_external_root(spec, self._signer)
             cluster = defaults.make_cluster(spec, choice)
             node_id = await self._begin(cluster, where, request.Availability)
