@@ -68,10 +68,14 @@ def take_trees(index: BackupIndex, place: str) -> list[SavedTree]:
 def list_swarm_gaps(client: Client, trees: list[SavedTree]) -> list[str]:
     """Return what a manager's backup with these trees doesn't have of its swarm."""
     swarm = client.get("/info").get("Swarm") or {}
+    has_snapshot = any(tree.engine_file.startswith(SWARM_COPY) for tree in trees)
+    if swarm.get("LocalNodeState") == "locked":
+        outcome = "is saved as of earlier" if has_snapshot else "isn't saved"
+        return [f"The swarm's state {outcome}: this manager is locked; run `sampan swarm unlock`"]
     if not swarm.get("ControlAvailable"):
         return []
     gaps = []
-    if not any(tree.engine_file.startswith(SWARM_COPY) for tree in trees):
+    if not has_snapshot:
         gaps.append("The swarm's state isn't saved: this manager has no snapshot of it yet")
     names = "the other nodes"
     with suppress(EngineError):  # the swarm has lost its quorum
