@@ -44,7 +44,11 @@ from sampan.engine.volume_copies import VolumeCopier
 from sampan.recorder.recorder import Recorder
 from sampan.recorder.routes import RecorderRouter
 from sampan.recorder.settings import parse_recording
-from sampan.recorder.swarm_leader import make_leader_watch, make_membership_watch
+from sampan.recorder.swarm_leader import (
+    advise_on_membership,
+    make_leader_watch,
+    make_membership_watch,
+)
 from sampan.registry.client import Registries
 from sampan.registry.login import RegistryLogins
 from sampan.server.routers.backups import make_backup_routes
@@ -107,6 +111,9 @@ async def make_late_parts(
     leader = make_leader_watch(swarm.is_leaderless, recorder.recorder.problems.open)
     membership = make_membership_watch(swarm.standing, recorder.recorder.problems.open)
     core.events.watches.extend([leader, membership])
+    core.events.advisers.append(
+        lambda: advise_on_membership(swarm.standing(), recorder.recorder.problems.open)
+    )
     networks = _make_networks(core, parts, swarm)
     definitions = DefinitionService(
         containers=containers.definitions,

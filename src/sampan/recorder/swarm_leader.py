@@ -8,6 +8,7 @@ from msgspec.structs import replace
 
 from sampan.engine.findings import ProblemFinding, ProblemWatch
 from sampan.lib.structs import Collaborator
+from sampan.wire.recorder.records import Advice
 from sampan.wire.swarm_views import SwarmStanding
 
 LASTING_S = 75.0  # longer than an election, or a manager's restart
@@ -57,6 +58,15 @@ def make_membership_watch(
     """Watch for a node that is locked, was removed from its swarm, or can't take part in it."""
     fault = LastingFault(lambda: _find_shut_out(get_standing()), _SHUT_OUT, problems)
     return ProblemWatch("swarm's membership", fault.find, "was no longer shut out")
+
+
+async def advise_on_membership(standing: SwarmStanding, problems: Container[str]) -> list[Advice]:
+    """Name a node that is shut out, while that is too young to be a problem."""
+    finding = _find_shut_out(standing)
+    if finding is None or finding.subject in problems:
+        return []
+    text = f"A problem if it lasts: this node is shut out of its swarm: {finding.detail}"
+    return [Advice(text, finding.command)]
 
 
 def _find_shut_out(standing: SwarmStanding) -> ProblemFinding | None:

@@ -53,3 +53,10 @@ async def test_a_restart_does_not_end_the_problem_before_the_swarm_has_started(m
     assert await watch.find()
     monkeypatch.setattr(swarm_leader, "STARTING_S", 0)
     assert not await watch.find()
+
+
+async def test_a_locked_node_is_advice_until_it_is_a_problem():
+    locked = SwarmStanding(LocalNodeState="locked")
+    (advice,) = await swarm_leader.advise_on_membership(locked, ())
+    assert "sampan swarm unlock" in repr(advice)
+    assert not await swarm_leader.advise_on_membership(locked, {"this node"})
