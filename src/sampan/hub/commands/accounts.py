@@ -119,7 +119,7 @@ def make_organisation_parser(show: Show = show_plainly) -> argparse.ArgumentPars
         "--ends",
         type=parse_duration_s,
         metavar="TIME",
-        help="expire after, like 90d (default: never)",
+        help="expire after, like 90d (default, or 0: never)",
     )
     add_flag("--repository", action="append", default=[], metavar="NAME",
              help="limit it to a repository, like shop or crew/shop; "
@@ -272,6 +272,7 @@ def _set_password(given: argparse.Namespace, database: HubDatabase) -> None:
     hashed = Passwords().hash(_read_password(given))
     database.write_now(lambda c: users.set_password(c, users.get(c, given.name).id, hashed))
     sys.stderr.write(LINGERING_ACCESS)
+    sys.stderr.write("access tokens keep working: revoke them if the old password has leaked\n")
     sys.stdout.write(f"{given.name}\n")
 
 
