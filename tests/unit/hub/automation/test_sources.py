@@ -112,3 +112,14 @@ def test_packing_a_context(tmp_path, repository):
         pack(repository, "/out", "Dockerfile", target)  # a link to /etc ends inside the tree
     with pytest.raises(NoDockerfile):
         pack(repository, "/sub", "Dockerfile", target)
+
+
+def test_every_user_may_run_the_programs_of_a_context(tmp_path):
+    tree = tmp_path / "tree"
+    tree.mkdir()
+    (tree / "Dockerfile").touch(mode=0o600)
+    (tree / "start.sh").touch(mode=0o700)  # as git writes it under the hub's umask
+    pack(tree, ".", "Dockerfile", tmp_path / "context.tar")
+    with tarfile.open(tmp_path / "context.tar") as archive:
+        modes = {member.name: member.mode for member in archive}
+    assert modes == {"Dockerfile": 0o644, "start.sh": 0o755}

@@ -6,6 +6,7 @@ included, so that a repository can't have files of this machine packed.
 """
 
 import os
+import stat
 import tarfile
 from collections.abc import Iterator
 from pathlib import Path
@@ -66,5 +67,6 @@ def _give_to_root(member: tarfile.TarInfo) -> tarfile.TarInfo | None:
         return None
     member.uid = member.gid = 0
     member.uname = member.gname = ""
-    member.mode |= 0o644 if not member.isdir() else 0o755
+    # Git knows only these two modes; the umask of the hub has left only their owner's part.
+    member.mode |= 0o755 if member.mode & stat.S_IXUSR else 0o644
     return member
