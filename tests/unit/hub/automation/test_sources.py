@@ -123,3 +123,13 @@ def test_every_user_may_run_the_programs_of_a_context(tmp_path):
     with tarfile.open(tmp_path / "context.tar") as archive:
         modes = {member.name: member.mode for member in archive}
     assert modes == {"Dockerfile": 0o644, "start.sh": 0o755}
+
+
+def test_packing_names_the_lfs_pointers_that_are_not_ignored(tmp_path):
+    tree = tmp_path / "tree"
+    tree.mkdir()
+    (tree / "Dockerfile").touch()
+    (tree / ".dockerignore").write_text("demo.mp4")
+    for name in ("logo.png", "demo.mp4"):
+        (tree / name).write_text("version https://git-lfs.github.com/spec/v1\noid sha256:0\n")
+    assert pack(tree, ".", "Dockerfile", tmp_path / "context.tar") == ["logo.png"]

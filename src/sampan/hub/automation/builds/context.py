@@ -17,6 +17,7 @@ from sampan.linux.beneath import resolve_beneath
 
 IGNORE_FILE = ".dockerignore"
 _IGNORE_MOST_BYTES = 1 << 20
+_LFS_POINTER_START = b"version https://git-lfs.github.com/spec/v1\n"
 
 
 class NoContext(InvalidArgument):
@@ -29,8 +30,11 @@ class NoDockerfile(InvalidArgument):
         super().__init__(f"the source has no file {path}")
 
 
-def pack(tree: Path, folder: str, dockerfile: str, target: Path) -> None:
-    """Write the build context in `folder` to a tar. Raises NoContext, NoDockerfile, BadPattern."""
+def pack(tree: Path, folder: str, dockerfile: str, target: Path) -> list[str]:
+    """Write the build context in `folder` to a tar; return the names of its Git LFS pointers.
+
+    Raises NoContext, NoDockerfile, BadPattern.
+    """
     root = resolve_beneath(tree, folder)
     if not root.is_dir():
         raise NoContext(folder)
@@ -38,11 +42,22 @@ def pack(tree: Path, folder: str, dockerfile: str, target: Path) -> None:
         raise NoDockerfile(os.path.join(folder, dockerfile))  # noqa: PTH118 - a text to show
     rules = _read_ignore_rules(root)
     always = {dockerfile, IGNORE_FILE}
+    pointers = []
     with tarfile.open(target, "w", format=tarfile.PAX_FORMAT) as out:
         for path in _walk(root):
             name = path.relative_to(root).as_posix()
             if name in always or not rules.excluded(name):
                 out.add(path, name, recursive=False, filter=_give_to_root)
+                if _is_lfs_pointer(path):
+                    pointers.append(name)
+    return pointers
+
+
+def _is_lfs_pointer(path: Path) -> bool:
+    if not stat.S_ISREG(path.lstat().st_mode):
+        return False
+    with path.open("rb") as source:
+        return source.read(len(_LFS_POINTER_START)) == _LFS_POINTER_START
 
 
 def _read_ignore_rules(root: Path) -> IgnoreRules:

@@ -184,7 +184,14 @@ class BuildWork(Collaborator, kw_only=True):
         out.line(f"At commit {tree.commit}")
         await self.database.write(queue.note_commit, build.id, tree.commit)
         context = scratch / "context.tar"
-        await self.workers.run(pack, tree.path, build.build_context, build.dockerfile, context)
+        pointers = await self.workers.run(
+            pack, tree.path, build.build_context, build.dockerfile, context
+        )
+        if pointers:
+            out.line(
+                "Warning: the hub doesn't fetch from Git LFS. The build gets only a pointer"
+                f" for {len(pointers)} of its files, such as {pointers[0]!r}"
+            )
         return context
 
     async def _build_image(self, build: AutomatedBuild, context: Path, out: LogWriter) -> str:
