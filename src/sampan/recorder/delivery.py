@@ -34,6 +34,7 @@ _LOOKS = {PROBLEM: "failure", RESOLVED: "success"}
 # What the services take, less the room for a title. Apprise cuts others' texts at their end.
 _APPRISE_BYTES = {"discord": 1700, "tgram": 3600, "pover": 1000, "ntfy": 3600, "ntfys": 3600}
 _APPRISE_STATUS = re.compile(r"error=(\d{3})\b")  # its exit status is 1 for every failure
+_UNKNOWN_MAILBOX = re.compile(r"\(55\d, b.5\.1\.1\b")  # RFC 3463, as smtplib prints it
 _MAIL_ADDRESS = re.compile(r"(mailto:)?[^\s:/@]+@[^\s:/@]+")
 
 
@@ -168,7 +169,7 @@ async def _send_by_apprise(url: str, message: QueuedMessage) -> None:
     found = _APPRISE_STATUS.search(said)
     status = int(found[1]) if found else 0
     # One URL may have several chats. Those that took the message would get it at each attempt.
-    if 400 <= status < 500 and status not in _WORTH_WAITING:
+    if (400 <= status < 500 and status not in _WORTH_WAITING) or _UNKNOWN_MAILBOX.search(said):
         raise DeliveryRefused(f"Apprise failed: {said}", is_final=True)
     raise Unavailable(f"Apprise failed: {said}")
 
