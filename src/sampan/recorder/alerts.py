@@ -24,7 +24,13 @@ from sampan.lib.log import fields
 from sampan.lib.structs import Collaborator
 from sampan.lib.text.textfile import decode_text
 from sampan.recorder import forms
-from sampan.recorder.delivery import AlertReceiver, DeliveryRefused, check_receiver, send
+from sampan.recorder.delivery import (
+    AlertReceiver,
+    DeliveryRefused,
+    check_receiver,
+    explain_risk,
+    send,
+)
 from sampan.recorder.messages import TEST, QueuedMessage, make_notice
 from sampan.wire.recorder.records import ReceiverView
 
@@ -98,12 +104,13 @@ class Alerts(Collaborator):
     async def add(self, receiver: AlertReceiver) -> ReceiverView:
         """Add a receiver. Raises InvalidArgument, Unsupported (no Apprise) and AlreadyExists."""
         await check_receiver(receiver)
+        risk = await explain_risk(receiver)
         async with self._editing:
             known = await self._load()
             if any(other.id == receiver.id for other in known):
                 raise AlreadyExists(f"{receiver.address} is a receiver already: {receiver.id}")
             await self._store([*known, receiver])
-        return self._describe(receiver)
+        return msgspec.structs.replace(self._describe(receiver), Warning=risk)
 
     async def remove(self, text: str) -> None:
         """Remove a receiver, by its id or URL, and its waiting messages. Raises NotFound."""

@@ -8,7 +8,7 @@ import hashlib
 import os
 import re
 from contextlib import suppress
-from urllib.parse import parse_qs, urlsplit
+from urllib.parse import parse_qs, parse_qsl, urlsplit
 
 import aiohttp
 from msgspec import Struct
@@ -35,6 +35,7 @@ _LOOKS = {PROBLEM: "failure", RESOLVED: "success"}
 _APPRISE_BYTES = {"discord": 1700, "tgram": 3600, "pover": 1000, "ntfy": 3600, "ntfys": 3600}
 _APPRISE_STATUS = re.compile(r"error=(\d{3})\b")  # its exit status is 1 for every failure
 _UNKNOWN_MAILBOX = re.compile(r"\(55\d, b.5\.1\.1\b")  # RFC 3463, as smtplib prints it
+_MAIL_WITH_PASSWORD = re.compile(r"(?i)mailtos?://(?:[^?@]*:[^?]*@|.*[?&]pass(?:word)?=)")
 _MAIL_ADDRESS = re.compile(r"(mailto:)?[^\s:/@]+@[^\s:/@]+")
 
 
@@ -98,8 +99,10 @@ async def check_receiver(receiver: AlertReceiver) -> None:
             "a receiver is a URL without spaces (write %20), such as https://example.com/hook"
         )
     if receiver.kind == "apprise":
-        status, said = await _run_apprise(url, "", "--dry-run")
+        _check_recipients(url)
+        status, output = await _run_apprise(url, "", "--dry-run")
         if status:
+            said = _find_complaint(output, url)
             hint = "`apprise --details` lists its services"
             raise InvalidArgument(f"Apprise doesn't take this URL: {said}", hint=hint)
         return
@@ -109,6 +112,31 @@ async def check_receiver(receiver: AlertReceiver) -> None:
             return
     raise InvalidArgument(
         f"a {receiver.kind} needs an http or https URL with a valid host and port"
+    )
+
+
+def _check_recipients(url: str) -> None:
+    """Raise InvalidArgument for a mail's recipient that Apprise would drop in silence."""
+    if not url.lower().startswith("mailto"):
+        return
+    for key, recipients in parse_qsl(url.partition("?")[2]):
+        if key.lower() in {"to", "cc", "bcc"} and "<" not in recipients:  # a name may have commas
+            for recipient in recipients.split(","):
+                if recipient.strip() and "@" not in recipient:
+                    raise InvalidArgument(f"{clean(recipient)} is no mail address")
+
+
+async def explain_risk(receiver: AlertReceiver) -> str:
+    """Return a warning if Apprise would give a mail password to a false server, else ""."""
+    if not _MAIL_WITH_PASSWORD.match(receiver.url):
+        return ""
+    _, output = await _run_apprise("", "", "--version")
+    version = re.search(r"Apprise v(\d+)\.(\d+)", output)
+    if version and (int(version[1]), int(version[2])) >= (1, 12):
+        return ""
+    return (
+        "Apprise before 1.12 doesn't check the mail server's certificate:"
+        " use an account that only sends alerts"
     )
 
 
@@ -163,9 +191,10 @@ async def _send_by_apprise(url: str, message: QueuedMessage) -> None:
     if "overflow" not in parse_qs(url.partition("?")[2]):
         url += "&overflow=truncate" if "?" in url else "?overflow=truncate"
     look = _LOOKS.get(message.event, "info")
-    has_failed, said = await _run_apprise(url, text, f"--title={message.title}", "-n", look)
+    has_failed, output = await _run_apprise(url, text, f"--title={message.title}", "-n", look)
     if not has_failed:
         return
+    said = _find_complaint(output, url)
     found = _APPRISE_STATUS.search(said)
     status = int(found[1]) if found else 0
     # One URL may have several chats. Those that took the message would get it at each attempt.
@@ -175,7 +204,7 @@ async def _send_by_apprise(url: str, message: QueuedMessage) -> None:
 
 
 async def _run_apprise(url: str, body: str, *arguments: str) -> tuple[int, str]:
-    """Run Apprise for one URL; return its status and its complaint, without the URL's words."""
+    """Run Apprise for one URL; return its status and its output, which may have the URL."""
     if not (program := APPRISE.find()):
         raise Unsupported("URLs other than http and https need Apprise", hint=APPRISE.hint())
     pipe = asyncio.subprocess.PIPE
@@ -195,15 +224,20 @@ async def _run_apprise(url: str, body: str, *arguments: str) -> tuple[int, str]:
     try:
         async with asyncio.timeout(2 * LIMIT_S):
             output, _ = await process.communicate(body.encode())
-    except TimeoutError:
-        return 1, f"it took longer than {2 * LIMIT_S:g} s"
+    except TimeoutError as error:
+        raise Unavailable(f"Apprise failed: it took longer than {2 * LIMIT_S:g} s") from error
     finally:
         with suppress(ProcessLookupError):
             process.kill()
         await process.wait()
-    lines = output.decode(errors="replace").splitlines()
+    return process.returncode or 0, output.decode(errors="replace")
+
+
+def _find_complaint(output: str, url: str) -> str:
+    """Return Apprise's first warning or error, without the URL's words."""
+    lines = output.splitlines()
     said = next((x for x in lines if " - WARNING - " in x or " - ERROR - " in x), "no reason given")
-    return process.returncode or 0, _hide_url(said.split(" - ", 2)[-1], AlertReceiver(url))
+    return _hide_url(said.split(" - ", 2)[-1], AlertReceiver(url))
 
 
 def _hide_url(text: str, receiver: AlertReceiver) -> str:

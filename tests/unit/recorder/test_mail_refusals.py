@@ -4,7 +4,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from sampan.errors import Unavailable
+from sampan.errors import InvalidArgument, Unavailable
 from sampan.recorder import delivery
 
 
@@ -18,10 +18,36 @@ from sampan.recorder import delivery
 )
 async def test_only_an_unknown_mailbox_ends_the_attempts(monkeypatch, answer, is_final):
     async def run_apprise(*_arguments):
-        return 1, f"Sending email failed. Reason: {{'…@…': ({answer})}}"
+        return 1, f"12:00 - WARNING - Sending email failed. Reason: {{'…@…': ({answer})}}"
 
     monkeypatch.setattr(delivery, "_run_apprise", run_apprise)
     message = SimpleNamespace(text="down", title="down", event="problem")
     with pytest.raises(Unavailable) as raised:
         await delivery.send(delivery.AlertReceiver("mailto://a.test"), message, None)
     assert getattr(raised.value, "is_final", False) == is_final
+
+
+@pytest.mark.parametrize("query", ["to=ann@a.test,bob.a.test", "to=ann%40a.test&CC=bob.a.test"])
+async def test_a_recipient_that_apprise_would_drop_is_refused(query):
+    receiver = delivery.AlertReceiver(f"mailto://127.0.0.1:9?from=me@a.test&{query}")
+    with pytest.raises(InvalidArgument, match=r"bob\.a\.test is no mail address"):
+        await delivery.check_receiver(receiver)
+
+
+@pytest.mark.parametrize(
+    ("version", "url", "is_warned"),
+    [
+        ("1.9.3", "mailtos://a.test?user=ann&pass=secret", True),
+        ("1.2.0", "mailto://ann:secret@a.test", True),
+        ("1.2.0", "mailto://a.test:25?to=ann@a.test", False),
+        ("1.12.0", "mailtos://a.test?user=ann&pass=secret", False),
+    ],
+)
+async def test_an_old_apprise_gives_a_mail_password_to_any_server(
+    tmp_path, monkeypatch, version, url, is_warned
+):
+    program = tmp_path / "apprise"
+    program.write_text(f"#!/bin/sh\necho Apprise v{version}\n")
+    program.chmod(0o755)
+    monkeypatch.setenv("PATH", str(tmp_path))
+    assert bool(await delivery.explain_risk(delivery.AlertReceiver(url))) == is_warned

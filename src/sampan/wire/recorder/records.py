@@ -173,3 +173,4 @@ class ReceiverView(Wire, frozen=True):
     Waiting: int
     Error: str
     Refusal: str = ""  # why the last message was refused that never arrived
+    Warning: str = ""  # only for a receiver that has just been added

@@ -32,6 +32,8 @@ def run_add(context: Context, flags: Flags, urls: list[str]) -> None:
     context.say(added["Id"])
     if added["Kind"] == "webhook":
         context.err(_FORMS)
+    if added.get("Warning"):
+        context.err(f"Warning: {added['Warning']}\n")
     context.err(f"Try it: sampan alerts test {added['Id']}\n")
 
 
