@@ -11,7 +11,7 @@ from sampan.client.api import encode_filters
 from sampan.client.exchange import Response
 from sampan.compose.api import EngineApi, Json
 from sampan.compose.model.labels import HOOK, ONEOFF, PROJECT, SERVICE
-from sampan.errors import SampanError
+from sampan.errors import SampanError, Unavailable
 from sampan.lib.records import LightRecord
 
 STARTED, ENDED, FAILED = "started", "ended", "failed"
@@ -65,13 +65,16 @@ class ProjectMonitor:
         Thread(target=self._read, args=(self._response,), daemon=True).start()
 
     def _read(self, response: Response) -> None:
-        """Queue the container changes in an event stream, and its failure if it fails."""
+        """Queue the container changes in an event stream, and then its end as a failure."""
         try:
             for event in self._api.client.objects(response):
                 if (found := read_change(event)) is not None:
                     self.queue.put(found)
         except SampanError as error:
             self.queue.put(ContainerChange(kind=FAILED, failure=error))
+        else:
+            ended = Unavailable("the daemon closed the connection: it may have stopped")
+            self.queue.put(ContainerChange(kind=FAILED, failure=ended))
 
     def take_next(self, timeout_s: float | None) -> ContainerChange | None:
         """Return the next start or exit, or None after the timeout. Raises the stream's failure."""
