@@ -108,7 +108,7 @@ async def make_late_parts(
     await pauses.end_visible(results.folder / "paused.json")
     advise_on_firewall(core)
     recorder = _start_recorder(core, parts, containers, coverage)
-    leader = make_leader_watch(swarm.is_leaderless, recorder.recorder.problems.open)
+    leader = make_leader_watch(swarm.is_leaderless, swarm.standing, recorder.recorder.problems.open)
     membership = make_membership_watch(swarm.standing, recorder.recorder.problems.open)
     core.events.watches.extend([leader, membership])
     core.events.advisers.append(

@@ -47,8 +47,19 @@ class LastingFault(Collaborator):
         return [finding] if is_open or now_s - self._since_s >= LASTING_S else []
 
 
-def make_leader_watch(is_leaderless: Callable[[], bool], problems: Container[str]) -> ProblemWatch:
-    fault = LastingFault(lambda: _NO_LEADER if is_leaderless() else None, _NO_LEADER, problems)
+def make_leader_watch(
+    is_leaderless: Callable[[], bool],
+    get_standing: Callable[[], SwarmStanding],
+    problems: Container[str],
+) -> ProblemWatch:
+    """Watch for a manager without a leader. A node that takes no part can't end the problem."""
+
+    def find_now() -> ProblemFinding | None:
+        is_open = _NO_LEADER.subject in problems
+        stays_open = is_open and get_standing().LocalNodeState not in ("active", "inactive")
+        return _NO_LEADER if stays_open or is_leaderless() else None
+
+    fault = LastingFault(find_now, _NO_LEADER, problems)
     return ProblemWatch("swarm's leader", fault.find, "no longer lacked a leader")
 
 

@@ -2,6 +2,8 @@
 
 from unittest.mock import AsyncMock
 
+import pytest
+
 from sampan.recorder import swarm_leader
 from sampan.recorder.reports import report_status
 from sampan.wire.recorder.records import RecordedFact
@@ -12,7 +14,9 @@ from unit.recorder.recorders import open_recorder
 async def test_a_lasting_lack_of_a_leader_is_a_problem(shared, monkeypatch):
     is_leaderless = True
     async with open_recorder(shared) as recorder:
-        watch = swarm_leader.make_leader_watch(lambda: is_leaderless, recorder.problems.open)
+        watch = swarm_leader.make_leader_watch(
+            lambda: is_leaderless, SwarmStanding, recorder.problems.open
+        )
         recorder.events.watches.append(watch)
         await recorder.refresh()
         assert not recorder.problems.open, "an election takes a moment"
@@ -60,3 +64,15 @@ async def test_a_locked_node_is_advice_until_it_is_a_problem():
     (advice,) = await swarm_leader.advise_on_membership(locked, ())
     assert "sampan swarm unlock" in repr(advice)
     assert not await swarm_leader.advise_on_membership(locked, {"this node"})
+
+
+@pytest.mark.parametrize("state", ["locked", "error", "pending", "active", "inactive"])
+async def test_a_node_that_cannot_see_a_leader_leaves_the_problem_as_it_is(state, monkeypatch):
+    monkeypatch.setattr(swarm_leader, "STARTING_S", 0)
+    monkeypatch.setattr(swarm_leader, "LASTING_S", 0)
+    standing = SwarmStanding(LocalNodeState=state)
+    problems = set()
+    watch = swarm_leader.make_leader_watch(lambda: False, lambda: standing, problems)
+    assert not await watch.find()
+    problems.add("the swarm")
+    assert bool(await watch.find()) == (state not in {"active", "inactive"})
