@@ -7,6 +7,7 @@ daemon.json and the swarm's files have places in the backups' folder, where they
 import os
 import shutil
 from contextlib import suppress
+from ipaddress import ip_address
 from pathlib import Path
 
 from sampan.backup.model import BackupIndex, SavedTree
@@ -88,7 +89,7 @@ def list_swarm_gaps(client: Client, trees: list[SavedTree]) -> list[str]:
 
 
 def check_guards(index: BackupIndex, engine: EngineData) -> None:
-    """Raise Conflict if the saved engine had a guarding setting that this one lacks."""
+    """Raise Conflict if the saved engine had a guarding setting that this one lacks or widens."""
     saved = index.server.guards
     lacking = [_render_setting(key, saved[key]) for key in saved if key not in engine.server.guards]
     if lacking:
@@ -98,6 +99,30 @@ def check_guards(index: BackupIndex, engine: EngineData) -> None:
             hint=f"put that into {engine.server.config_file} and restart the engine, "
             "or restore with --unguarded",
         )
+    if "ip" in saved:
+        _check_address(saved["ip"], engine)
+
+
+def _check_address(saved: str, engine: EngineData) -> None:
+    """Raise Conflict if this engine's `ip` is of a wider kind; mention any other change."""
+    own = engine.server.guards["ip"]
+    change = f'the saved engine had "ip": "{saved}", and this one has "ip": "{own}"'
+    if _rank_reach(own) > _rank_reach(saved):
+        raise Conflict(
+            f"no data was restored, and nothing started: {change}, which more machines can reach",
+            hint=f"change that in {engine.server.config_file} and restart the engine, "
+            "or restore with --unguarded",
+        )
+    if own != saved:
+        send(text=f"Ports are published on another address: {change}")
+
+
+def _rank_reach(ip: str) -> int:
+    """Return 0 for a loopback address, 1 for a private one and 2 for a public one."""
+    address = ip_address(ip)
+    if address.is_loopback:
+        return 0
+    return 2 if address.is_global else 1
 
 
 def _render_setting(key: str, value: str) -> str:

@@ -1,9 +1,12 @@
-"""What a backup says about the swarm of its engine."""
+"""What a backup says about the swarm of its engine, and the guards that a restore needs."""
 
 from unittest.mock import Mock
 
+import pytest
+
 from sampan.backup.model import SavedTree
-from sampan.backup.server import SWARM_COPY, list_swarm_gaps
+from sampan.backup.server import SWARM_COPY, check_guards, list_swarm_gaps
+from sampan.errors import Conflict
 
 
 def make_client(state):
@@ -20,3 +23,22 @@ def test_a_locked_manager_names_its_missing_or_old_snapshot():
 
 def test_a_worker_lacks_nothing():
     assert list_swarm_gaps(make_client("active"), []) == []
+
+
+def make_setup(ip):
+    return Mock(server=Mock(guards={"ip": ip}))
+
+
+@pytest.mark.parametrize(
+    ("narrow", "wide"),
+    [("127.0.0.1", "192.168.1.2"), ("100.64.0.1", "11.0.0.1"), ("::1", "fd00::1")],
+)
+def test_a_restore_refuses_only_a_wider_address(narrow, wide):
+    with pytest.raises(Conflict, match=f'"ip": "{wide}"'):
+        check_guards(make_setup(narrow), make_setup(wide))
+    check_guards(make_setup(wide), make_setup(narrow))
+
+
+def test_a_new_machine_may_have_another_address_of_the_same_kind(capsys):
+    check_guards(make_setup("10.0.0.1"), make_setup("192.168.1.2"))
+    assert "192.168.1.2" in capsys.readouterr().out
