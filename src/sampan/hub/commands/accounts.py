@@ -60,6 +60,7 @@ from sampan.lib.concurrency.workers import Workers
 EXIT_USAGE = 125
 NOT_A_MEMBER = "none"
 LINGERING_ACCESS = "a client that has just pushed or pulled can go on for up to five minutes\n"
+NO_ADMINISTRATOR = "this hub has no administrator: add an account with --admin\n"
 ROLES = [role.value for role in OrgRole]
 
 NEEDED, OPTIONAL = "needed", "optional"
@@ -264,7 +265,7 @@ def _add_user(given: argparse.Namespace, database: HubDatabase) -> None:
     database.write_now(users.create, given.name, **values)
     _, account_count = database.read_now(users.list_accounts, limit=1)
     if account_count == 1 and not given.admin:
-        sys.stderr.write("this hub has no administrator: add an account with --admin\n")
+        sys.stderr.write(NO_ADMINISTRATOR)
     sys.stdout.write(f"{given.name}\n")
 
 
@@ -292,6 +293,11 @@ def _remove_user(connection: Connection, given: argparse.Namespace) -> None:
     change = partial(users.remove, connection, given.name)
     _print_stopped(change_rights(connection, change, given.automation, holder=given.name))
     sys.stderr.write(LINGERING_ACCESS)
+    remaining, _ = users.list_accounts(connection, limit=10**6)
+    if not any(account.is_admin and account.is_active for account in remaining):
+        sys.stderr.write(NO_ADMINISTRATOR)
+    if not remaining:
+        sys.stderr.write("until then, whoever signs up first becomes its administrator\n")
 
 
 @make_action

@@ -51,6 +51,14 @@ def test_a_first_account_without_admin_causes_a_warning(hub, tmp_path):
     assert "this hub has no administrator" in errors
 
 
+def test_removing_the_last_administrator_causes_a_warning(hub):
+    hub("user", "add", "--password-stdin", "--admin", "ann")
+    hub("user", "add", "--password-stdin", "mate")
+    assert "administrator" not in hub("user", "remove", "ann")[2]
+    assert "this hub has no administrator" in hub("user", "remove", "captain")[2]
+    assert "whoever signs up first" in hub("user", "remove", "mate")[2]
+
+
 def test_organisations_and_their_people_come_and_go(hub):
     add = ("user", "add", "--password-stdin")
     assert hub(*add, "captain") == (1, "", "the name captain is taken\n")
