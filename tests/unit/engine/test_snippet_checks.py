@@ -40,3 +40,28 @@ def test_a_sound_snippet_passes(snippet):
 
 def test_a_site_without_a_login_may_replace_each_error():
     assert not explain_defeated_guard(NOON, has_login=False)
+
+
+def test_a_narrow_guard_does_not_hide_an_earlier_one():
+    narrow = "@admin {\n path /admin*\n not remote_ip ::1\n}\nabort @admin\n"
+    snippet = f"{STRANGERS}abort @out\n{narrow}{FILES}"
+    assert "line 4 doesn't guard" in explain_defeated_guard(snippet, has_login=False)
+
+
+@pytest.mark.parametrize(
+    ("condition", "handled", "is_defeated"),
+    [
+        ("path /admin* /metrics", "/static/*", False),
+        ("path /admin/*", "/robots.txt", False),
+        ("path /metrics /Admin*", "/admin/files/*", True),
+        ("path /api/admin*", "/api/*", True),
+        ("path /admin* *.php", "/static/*", True),
+        ("path /admin*", "", True),
+        ("not path /public*", "/static/*", True),
+        ("not {\npath /public*\n}", "/static/*", True),
+    ],
+)
+def test_a_block_defeats_a_guard_only_on_its_paths(condition, handled, is_defeated):
+    guard = f"@outside {{\n{condition}\nnot remote_ip 10.0.0.0/8\n}}\nrespond @outside 403\n"
+    block = f"handle {handled} {{\nfile_server\n}}\n"
+    assert bool(explain_defeated_guard(guard + block, has_login=False)) == is_defeated

@@ -5,6 +5,7 @@ own text is read, without the files that it imports.
 """
 
 import re
+from itertools import takewhile
 
 from msgspec import Struct
 
@@ -13,6 +14,8 @@ _SORTED_FIRST = {"handle", "handle_path", "route"}
 _ANSWERS = {"respond", "file_server", "reverse_proxy", "php_fastcgi"}
 _REFUSALS = {"respond", "abort", "error"}
 _BY_ADDRESS = re.compile(r"\b(?:remote|client)_ip\b")
+_PLAIN_START = re.compile(r"/[\w/.-]*")
+_NEXT_CONDITION = re.compile(r"\w+|}")
 _STATUS = re.compile(r"[2-5]\d\d")
 
 
@@ -27,16 +30,20 @@ def explain_defeated_guard(snippet: str, *, has_login: bool) -> str:
     """Return the line that doesn't do what it seems to, with its mend, or ""."""
     directives = _parse(snippet)
     by_address = {
-        directive.words[0]
+        directive.words[0]: _list_path_prefixes(directive)
         for directive in directives
         if directive.words[0].startswith("@") and _BY_ADDRESS.search(" ".join(directive.words))
     }
-    guard = None
+    guards: list[_Directive] = []
     for directive in directives:
         name, *words = directive.words
+        passed = [
+            guard for guard in guards if _passes(directive, guard, by_address[guard.words[1]])
+        ]
         if name in _REFUSALS and words and words[0] in by_address:
-            guard = directive
-        elif guard and _passes(directive, guard):
+            guards.append(directive)
+        elif passed:
+            guard = passed[0]
             return (
                 f"line {guard.line} doesn't guard the `{name}` of line {directive.line}, which"
                 f" Caddy runs first: put it into `handle {guard.words[1]} {{ }}`, or below that"
@@ -50,10 +57,30 @@ def explain_defeated_guard(snippet: str, *, has_login: bool) -> str:
     return ""
 
 
-def _passes(block: _Directive, guard: _Directive) -> bool:
-    """Return whether a block answers before a guard, and doesn't repeat it."""
+def _list_path_prefixes(matcher: _Directive) -> list[str]:
+    """Return the beginnings of the paths that a matcher is limited to; "" stands for any path."""
+    words = matcher.words
+    if words.count("path") != 1 or words.count("{") != 1:
+        return [""]
+    start = words.index("path")
+    if "not" in (words[1], words[start - 1]):
+        return [""]
+    patterns = takewhile(lambda word: not _NEXT_CONDITION.fullmatch(word), words[start + 1 :])
+    return [_cut_at_wildcard(pattern) for pattern in patterns]
+
+
+def _cut_at_wildcard(pattern: str) -> str:
+    plain = _PLAIN_START.match(pattern)
+    return plain[0].lower() if plain else ""
+
+
+def _passes(block: _Directive, guard: _Directive, prefixes: list[str]) -> bool:
+    """Return whether a block answers a guard's paths before the guard, and doesn't repeat it."""
     answers_first = block.words[0] in _SORTED_FIRST and not _ANSWERS.isdisjoint(block.words)
-    return answers_first and guard.words[1] not in block.words
+    if not answers_first or guard.words[1] in block.words:
+        return False
+    handled = _cut_at_wildcard(block.words[1])
+    return any(handled.startswith(prefix) or prefix.startswith(handled) for prefix in prefixes)
 
 
 def _replaces_each_error(directive: _Directive) -> bool:
