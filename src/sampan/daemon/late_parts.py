@@ -108,12 +108,7 @@ async def make_late_parts(
     await pauses.end_visible(results.folder / "paused.json")
     advise_on_firewall(core)
     recorder = _start_recorder(core, parts, containers, coverage)
-    leader = make_leader_watch(swarm.is_leaderless, swarm.standing, recorder.recorder.problems.open)
-    membership = make_membership_watch(swarm.standing, recorder.recorder.problems.open)
-    core.events.watches.extend([leader, membership])
-    core.events.advisers.append(
-        lambda: advise_on_membership(swarm.standing(), recorder.recorder.problems.open)
-    )
+    _watch_swarm(core, swarm, recorder.recorder)
     networks = _make_networks(core, parts, swarm)
     definitions = DefinitionService(
         containers=containers.definitions,
@@ -147,6 +142,15 @@ async def make_late_parts(
         *make_refusals(),
     ]
     return LateEngineParts(images, registries, backups, updates, domains, recorder, routes)
+
+
+def _watch_swarm(core: Core, swarm: SwarmSeat, recorder: Recorder) -> None:
+    leader = make_leader_watch(swarm.is_leaderless, swarm.standing, recorder.problems.open)
+    membership = make_membership_watch(swarm.standing, recorder.problems.open)
+    core.events.watches.extend([leader, membership])
+    core.events.advisers.append(
+        lambda: advise_on_membership(swarm.standing(), recorder.problems.open)
+    )
 
 
 def _make_networks(core: Core, parts: Mechanisms, swarm: SwarmSeat) -> LocalNetworks:
