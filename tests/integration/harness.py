@@ -116,6 +116,7 @@ class Engine:
 
     program = SAMPAN  # of the daemon
     may_fork = True  # or else each daemon is a program of its own from the first line (forks.py)
+    is_on_host = True  # in its network namespace, with the engines of other processes
 
     def __init__(self, *options: str, folder: Path | None = None) -> None:
         self.home = Path(tempfile.mkdtemp(prefix="sampan-test-", dir=folder))
@@ -134,6 +135,8 @@ class Engine:
         words = [self.program, "daemon", "--data-root", self.home / "data"]
         words += ["--exec-root", self.home / "exec", "--pidfile", self.home / "pid"]
         words += ["-H", self.host, "--log-level", "debug", *self.options]
+        if self.is_on_host and (pool := os.environ.get("SAMPAN_TEST_POOL")):  # see common_run.py
+            words += ["--default-address-pool", pool]
         self.process = launch(words, self.log, may_fork=self.may_fork)
         deadline = time.monotonic() + _DAEMON_S
         try:

@@ -11,6 +11,7 @@ With `--turn`, the tours of other turns are left out, but for their tests that a
 """
 
 import gc
+import os
 import warnings
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -40,6 +41,8 @@ def pytest_addoption(parser):
 def pytest_configure(config):
     config.stash[_FILES] = []
     gc.set_threshold(20_000)
+    # Two engines that choose a subnet at once may take the same, and then misroute packets.
+    os.environ["SAMPAN_TEST_POOL"] = f"base=10.{160 + config.option.process}.0.0/16,size=22"
 
 
 @pytest.hookimpl(tryfirst=True)

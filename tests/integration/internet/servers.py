@@ -36,6 +36,7 @@ class Server(Engine):
     """An engine on a machine of its own. `place` is its network, `visitor` the second machine."""
 
     command = (str(SAMPAN),)  # of the daemon
+    is_on_host = False
 
     def __init__(self, *options):
         super().__init__(*options)

@@ -50,11 +50,11 @@ def facts(engine, name):
 
 
 def fill(old):
-    old.sampan("network", "create", "--subnet", "10.213.7.0/24", "--label", "a=b", "apps")
+    old.sampan("network", "create", "--subnet", "10.213.8.0/24", "--label", "a=b", "apps")
     old.sampan("volume", "create", "--label", "c=d", "data")
     old.sampan("volume", "create", "mine")
     volume = ("-v", "data:/data", "--restart", "unless-stopped")
-    place = ("--network", "apps", "--ip", "10.213.7.9", "--network-alias", "database")
+    place = ("--network", "apps", "--ip", "10.213.8.9", "--network-alias", "database")
     old.sampan("run", "-d", "--name", "db", "-e", "A=b", *volume, *place, *LIVES)
     changes = "echo 1 > /data/rows; echo changed > /etc/passwd; rm /etc/group; mkdir /new"
     old.sampan("exec", "db", "sh", "-c", f"{changes}; echo said > /proc/1/fd/1")
@@ -101,7 +101,7 @@ def test_everything_moves_and_goes_back(pair, tmp_path):
     shared = new.inspect("idle")["HostConfig"]["NetworkMode"]
     assert shared == f"container:{new.inspect('db')['Id']}"
     assert new.sampan("volume", "inspect", "-f", "{{.Labels}}", "data").stdout == "map[c:d]\n"
-    assert "10.213.7.0/24" in new.sampan("network", "inspect", "apps").stdout
+    assert "10.213.8.0/24" in new.sampan("network", "inspect", "apps").stdout
 
     go_back(old, new, docker, ours)
     assert facts(old, "db")[::3] == before[::3]
