@@ -166,9 +166,13 @@ class TrashVerbs(ContainerVerb, kw_only=True):
                     name = names.get(entry.id, entry.name)
                     report.Warnings.extend(await self._restore_entry(entry, name))
                     report.Items.append(_view(replace(entry, name=name), 0))
-        report.Running.extend(
-            one.name for one in self.registry.list() if one.id in names and one.state.running
-        )
+        restored = [container for container in self.registry.list() if container.id in names]
+        for container in restored:
+            project = container.own_labels.get(_PROJECT)
+            if container.state.running:
+                report.Running.append(container.name)
+            elif project and project not in report.Projects:
+                report.Projects.append(project)
         return report
 
     async def _find_namesake(self, entry: TrashEntry, name: str) -> Mapping[str, str] | None:

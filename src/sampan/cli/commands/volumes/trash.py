@@ -30,6 +30,11 @@ def _print_restored(context: Context, found: dict[str, Any]) -> None:
     names = [item["Name"] for item in found["Items"] if item["Type"] == "container"]
     if stopped := [name for name in names if name not in found.get("Running", ())]:
         context.err(f"Containers come back stopped: sampan start {' '.join(stopped)}\n")
+    for project in found.get("Projects", ()):
+        context.err(
+            f"If project {project} had scheduled jobs, run `sampan compose up -d` instead: "
+            "the trash keeps no jobs\n"
+        )
 
 
 def run_undo(context: Context, _flags: Flags, _arguments: list[str]) -> None:
