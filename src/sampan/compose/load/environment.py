@@ -13,6 +13,7 @@ from sampan.compose.load.text import read_variables_text
 from sampan.compose.model.attributes import EnvFile
 from sampan.compose.model.model import ComposeService
 from sampan.errors import InvalidArgument
+from sampan.lib.labels import DOMAIN, DOMAIN_LOGIN, read_labels
 from sampan.lib.records import replace
 
 
@@ -78,6 +79,19 @@ def resolve_labels(service: ComposeService, *, discard: bool) -> ComposeService:
     found.update(service.labels)
     files = () if discard else service.label_file
     return replace(service, labels=found, label_file=files)
+
+
+def warn_of_empty_label_files(service: ComposeService, files: Sequence[str], warn: Report) -> None:
+    """Warn if an open site has an empty label file, as a failed `domains password >FILE` leaves."""
+    labels = read_labels(service.labels)
+    if DOMAIN not in labels or DOMAIN_LOGIN in labels:
+        return
+    for path in map(Path, files):
+        if path.is_file() and path.stat().st_size == 0:
+            warn(
+                f'service "{service.name}": label file {path} is empty, and the site asks for no '
+                "password: `sampan domains password USER` prints the label for one"
+            )
 
 
 def _format_missing(kind: str, path: str) -> str:

@@ -14,7 +14,11 @@ from typing import Any
 
 from sampan.compose.load.consistency import check_project
 from sampan.compose.load.decode import decode
-from sampan.compose.load.environment import resolve_environment, resolve_labels
+from sampan.compose.load.environment import (
+    resolve_environment,
+    resolve_labels,
+    warn_of_empty_label_files,
+)
 from sampan.compose.load.failures import BadKey, BadSyntax, ComposeError
 from sampan.compose.load.files import (
     FileChoices,
@@ -245,7 +249,9 @@ def _resolve_service_files(
     """Return the services with their label files and, if asked, env files read in."""
     found = {}
     for name, service in project.services.items():
+        label_files = service.label_file
         service = resolve_labels(service, discard=options.discard_label_files)
+        warn_of_empty_label_files(service, label_files, notes.warn)
         if options.resolve_environment:
             service = resolve_environment(service, project.environment, notes.warn)
         found[name] = service

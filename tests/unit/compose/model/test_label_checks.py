@@ -109,6 +109,16 @@ def test_a_misplaced_login_is_refused(load):
         mark_misplaced_guard(project, project.services["web"])
 
 
+def test_an_empty_label_file_of_an_open_site_gets_a_warning(load, tmp_path):
+    labels = tmp_path / "admin.labels"
+    site = ("label_file: admin.labels", "labels: {org.sampan.domain: admin.example.com}")
+    labels.touch()
+    assert "is empty, and the site asks for no password" in "".join(load(*site).warnings)
+    assert not load("label_file: admin.labels").warnings
+    labels.write_text("# open to all\n")
+    assert not load(*site).warnings
+
+
 def test_a_slip_in_a_domain_is_not_taken_for_its_login():
     for key in (
         "org.sampan.domains",
