@@ -208,6 +208,7 @@ class Container(Struct, frozen=True):
     is_socket_checked: bool = (
         False  # False: older than the checks of restricted sockets, or excused
     )
+    mounted_files: tuple[str, ...] = ()  # the bind sources that were files at the last start
     version: int = VERSION
 
     @property
@@ -320,6 +321,7 @@ def mark_started(
     health: Health | None,
     restart_count: int,
     by_user: bool,
+    mounted_files: tuple[str, ...] = (),
 ) -> Container:
     """Return the record of a container that runs now.
 
@@ -341,6 +343,7 @@ def mark_started(
         ports=ports,
         sandbox=sandbox,
         restart_count=restart_count,
+        mounted_files=mounted_files,
     )
 
 

@@ -194,6 +194,7 @@ class ContainerStarter(ContainerVerb, kw_only=True):
             health=run.health,
             restart_count=container.restart_count,
             by_user=by_user,
+            mounted_files=run.mounted_files,
         )
         with span("start.commit"):
             return await self.registry.update(container.id, change)

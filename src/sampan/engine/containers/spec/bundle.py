@@ -49,6 +49,7 @@ class WrittenBundle(Struct, frozen=True):
     config: ContainerConfig
     health: Health | None
     held: ExitStack
+    mounted_files: tuple[str, ...]
 
 
 class LinkFacts(Struct, frozen=True):
@@ -75,6 +76,9 @@ class BundleWriter(ContainerVerb, kw_only=True):
         Raises UnknownUser, NoSuchDevice, Conflict (a container that it needs doesn't run).
         """
         config = self._resolve_config(container)
+        files: tuple[str, ...] = ()
+        if container.mounts:
+            files = await self.workers.run(spec_mounts.list_mounted_files, container)
         networks = acquired.connected.networks
         container = replace(container, config=config, networks=networks, mounts=acquired.mounts)
         link_facts = self._resolve_links(container)
@@ -83,7 +87,7 @@ class BundleWriter(ContainerVerb, kw_only=True):
         with ExitStack() as held:
             await self.workers.run(self._write, container, acquired, link_facts, namespaces, held)
             probe = make_probe(config.Healthcheck, config.Shell)
-            return WrittenBundle(config, Health() if probe else None, held.pop_all())
+            return WrittenBundle(config, Health() if probe else None, held.pop_all(), files)
 
     def _resolve_config(self, container: Container) -> ContainerConfig:
         """Return the container's config, with the hostname of its network's owner."""
@@ -152,6 +156,7 @@ class BundleWriter(ContainerVerb, kw_only=True):
             self.files.write(container, self._gather_etc_facts(container, link_facts))
             self.files.give(container, root or (0, 0))
         rootfs, pins = acquired.rootfs, self.paths.rootfs_mounts
+        spec_mounts.check_mounted_files(container)
         with act_as(root):
             spec_mounts.make_sources(container.mounts)
             create_placeholders(rootfs)

@@ -179,6 +179,26 @@ def _check_propagation(source: str, propagation: str) -> None:
         )
 
 
+def list_mounted_files(container: Container) -> tuple[str, ...]:
+    """Return the bind sources that are regular files now. Blocks."""
+    sources = (point.source for point in container.mounts if point.type == "bind")
+    return tuple(source for source in sources if Path(source).is_file())
+
+
+def check_mounted_files(container: Container) -> None:
+    """Raise InvalidArgument if a file that the last run has mounted is missing. Blocks.
+
+    `-v` would make a folder there, which fails the start and is in the way of the file's return.
+    """
+    files = {point.source for point in container.mounts}.intersection(container.mounted_files)
+    if lost := [path for path in sorted(files) if not Path(path).exists()]:
+        raise InvalidArgument(
+            f"can't start: the host no longer has {', '.join(lost)}, "
+            f"which {container.known_name} mounts",
+            hint="put the files back, or create the container again without them",
+        )
+
+
 def make_sources(points: Iterable[MountPoint]) -> None:
     """Make the missing host directories of `-v`; raise NoBindSource for others. Blocks."""
     for point in points:
