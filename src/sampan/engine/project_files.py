@@ -26,6 +26,7 @@ class FileFacts(Wire, frozen=True, kw_only=True):
     """
 
     Absent: list[str]
+    Missing: list[str]  # the absent paths that aren't even empty folders
     Copies: dict[str, dict[str, str]]
     Stale: dict[str, list[str]]
 
@@ -43,7 +44,9 @@ async def describe_files(
             files = injected.read_files(verb.paths.home(container.id))
             copies[text] = {file.Path: hashlib.sha256(file.Content).hexdigest() for file in files}
             stale[text] = _list_stale(container)
-        return FileFacts(Absent=list(filter(_is_absent, paths)), Copies=copies, Stale=stale)
+        absent = list(filter(_is_absent, paths))
+        missing = [path for path in absent if not Path(path).exists()]
+        return FileFacts(Absent=absent, Missing=missing, Copies=copies, Stale=stale)
 
     return await verb.workers.run(read)
 

@@ -56,6 +56,8 @@ class ReplacedContainer(Wire, frozen=True, kw_only=True):
     Images: list[str]
     Config: CreateRequest
     Files: list[InjectedFile] = []
+    Binds: dict[str, str] = {}  # the host's paths, by target
+    MountedFiles: list[str] = []  # those of the paths that are known to have been files
     Differences: str = ""  # from the container that replaced it
 
 

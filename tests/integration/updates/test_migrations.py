@@ -230,3 +230,22 @@ def test_a_rollback_says_who_does_not_fit_the_returned_data(holding, site):
         assert (client.wait(), "worker stays at its version" in warning) == (1, True)
     site.compose(*words)
     assert read_schema(site) == FIRST
+
+
+def test_a_rollback_changes_nothing_while_a_former_mounted_file_is_gone(site, tmp_path):
+    script = tmp_path / "script"
+    renamed = script.rename(tmp_path / "renamed")
+    file = tmp_path / "compose.yaml"
+    file.write_text(file.read_text().replace("./script:", "./renamed:"))
+    site.compose("up", "-d")
+    refused = site.compose("rollback", "--with-data", check=False)
+    assert f"no longer has {script}" in refused.stderr
+    assert read_schema(site) == FIRST * 2
+    assert not script.exists()
+
+    renamed.rename(script)
+    refused = site.engine.sampan("restart", "-t0", "site-web-1", check=False)
+    assert f"no longer has {renamed}" in refused.stderr
+    assert not renamed.exists()
+    site.compose("rollback", "--with-data")
+    assert read_schema(site) == FIRST

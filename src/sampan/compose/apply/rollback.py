@@ -83,6 +83,33 @@ class Rollback:
                 self._changes.setdefault(service, change)
                 self.versions[service] = formers[service]
 
+    def check_sources(self) -> list[str]:
+        """Raise Conflict if a former container would run with an empty folder for its files.
+
+        Return the other missing paths: those of one-shots, and folders that may have been caches.
+        """
+        lost: set[str] = set()
+        missing: set[str] = set()
+        for container in self.replaced:
+            former = self.versions[container.service]
+            if not (binds := former.get("Binds")):
+                continue
+            mounts = self._api.inspect_container(container.id)["Mounts"] or ()
+            present = {
+                mount["Destination"]: mount["Source"] for mount in mounts if mount["Type"] == "bind"
+            }
+            if facts := self._api.describe_files([*binds.values(), *present.values()], ()):
+                missing.update(path for path in binds.values() if path in facts["Missing"])
+                if container.service not in self._one_shots:
+                    lost |= _list_lost_sources(former, present, facts)
+        if lost:
+            raise Conflict(
+                f"nothing was rolled back: the host no longer has {', '.join(sorted(lost))}, "
+                "which the former version mounts",
+                hint="put that back, from git or a backup, and run the rollback again",
+            )
+        return sorted(missing)
+
     def return_data(self, *, dry_run: bool) -> dict[str, str]:
         """Return the data to their snapshots, and name these; "" for data that stay as they are."""
         numbers = {one.id: self._changes[one.service]["Number"] for one in self._chosen}
@@ -180,6 +207,19 @@ class Rollback:
             if mount["RW"] and mount["Source"] and not mount["Source"].endswith(".sock")
         ]
         return len(set(written)) < len(written)
+
+
+def _list_lost_sources(former: Json, present: Mapping[str, str], facts: Json) -> set[str]:
+    """Return a former container's files that are gone, and its folders that have moved.
+
+    `present` has the sources of its successor's bind mounts, by target.
+    """
+    lost = {path for path in former["MountedFiles"] if path in facts["Absent"]}
+    for target, source in former["Binds"].items():
+        has_content = target in present and present[target] not in facts["Absent"]
+        if has_content and source in facts["Missing"]:
+            lost.add(source)
+    return lost
 
 
 def _list_one_shots(changes: list[Json], present: Sequence[ObservedContainer]) -> set[str]:

@@ -5,6 +5,7 @@ from contextlib import suppress
 
 from sampan.engine.auto_updates.project import get_service
 from sampan.engine.containers.record import Container
+from sampan.engine.containers.spec.mounts import check_mounted_files
 from sampan.engine.containers.verb import ContainerVerb
 from sampan.engine.updates.data_rollback import DataRollback
 from sampan.engine.updates.replacer import ReplaceOptions, Replacer
@@ -39,6 +40,7 @@ class LoneRollback(ContainerVerb, kw_only=True):
         changes = self._list_undoable(key, with_data=with_data)
         if not changes:
             raise NoUpdateOnRecord(present)
+        await self.workers.run(check_mounted_files, present)  # an update keeps the mounts
         undone = _find_undone(changes) if with_data else None
         change = undone or changes[-1]
         is_replaced = bool(change.Replaced) and not undone

@@ -15,6 +15,7 @@ from sampan.engine.auto_updates.project import ProjectReplicas
 from sampan.engine.containers.claims.users import is_touched
 from sampan.engine.containers.record import Container
 from sampan.engine.containers.run.dependencies import group_to_stop
+from sampan.engine.containers.spec.mounts import check_mounted_files
 from sampan.engine.containers.verb import ContainerVerb
 from sampan.engine.updates.data import UpdateData
 from sampan.engine.updates.outcomes import has_way_back, is_failure_of
@@ -72,6 +73,9 @@ class DataRollback(ContainerVerb, kw_only=True):
         for member in members:
             if self.registry.list_counterparts(member.id):
                 raise Conflict(f"container {member.name} is being updated: try again afterwards")
+        for user in users:
+            if user.state.running and user.id not in asked.Replaced:  # it must start again
+                await self.workers.run(check_mounted_files, user)
         stopped = [user.id for user in users]
         for place in chosen:
             await self.claims.check_unused([place], own=stopped, swaps=place.is_volume)

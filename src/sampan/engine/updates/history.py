@@ -197,12 +197,15 @@ class ProjectHistories(ContainerVerb, kw_only=True):
     async def _describe(self, container: Container) -> ReplacedContainer:
         definition = await self.definitions.export(container)
         mounted = [mount.ImageId for mount in definition.Mounts if mount.ImageId]
+        binds = [mount for mount in container.mounts if mount.type == "bind"]
         return ReplacedContainer(
             Id=definition.Id,
             Name=definition.Name,
             Images=[definition.ImageId, *mounted],
             Config=definition.Request,
             Files=definition.Files,
+            Binds={mount.destination: mount.source for mount in binds if not mount.asked_source},
+            MountedFiles=list(container.mounted_files),
         )
 
     async def list_attempts(self, project: str, number: int) -> list[ProjectChange]:

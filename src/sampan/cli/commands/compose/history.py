@@ -64,6 +64,8 @@ def _warn_of_lost_guards(context: ComposeContext, rollback: Rollback) -> None:
 def run_compose_rollback(context: ComposeContext, flags: Flags, names: list[str]) -> int:
     name, project = context.project_name(), context.project_if_any()
     rollback = Rollback(context.api, name, names, with_data=flags.on("with-data"))
+    for path in rollback.check_sources():
+        context.warn(f"the host no longer has {path}, which the former version mounts")
     _warn_of_lost_guards(context, rollback)
     for place, snapshot in rollback.return_data(dry_run=context.dry_run).items():
         if snapshot:
