@@ -12,8 +12,8 @@ from sampan.daemon.core import Core
 from sampan.daemon.images import ImageWiring
 from sampan.daemon.listeners import open_tcp
 from sampan.engine.auto_updates.rollback import LoneRollback
-from sampan.engine.containers.create.validate import parse_container_mode
 from sampan.engine.containers.record import Container
+from sampan.engine.containers.run.dependencies import name_owner
 from sampan.engine.definitions.model import UpdateDocuments
 from sampan.engine.events import EngineEvent
 from sampan.engine.findings import ProblemFinding, ProblemWatch
@@ -116,7 +116,7 @@ class UpdateWiring:
         self._containers.kept_tags.follow(container)
         if container.request is not None:
             self._ensure_updater().note_created(container)
-        if self._reconnector is None and parse_container_mode(container.host.NetworkMode):
+        if self._reconnector is None and name_owner(container.host):
             from sampan.engine.containers.run.reconnect import Reconnector
 
             self._reconnector = Reconnector(**self._core.shared, stopper=self._containers.stopper)

@@ -1,4 +1,4 @@
-"""Containers that share another one's network follow its restarts and replacements."""
+"""Containers that share another one's namespaces follow its restarts and replacements."""
 
 import pytest
 
@@ -22,9 +22,9 @@ def inspect(engine, name, template):
     return engine.sampan("inspect", "-f", template, name).stdout.strip()
 
 
-def await_network(engine, sharer, owner):
+def await_namespace(engine, sharer, owner, kind="net"):
     def read(name):
-        return engine.sampan("exec", name, "readlink", "/proc/1/ns/net", check=False).stdout
+        return engine.sampan("exec", name, "readlink", f"/proc/self/ns/{kind}", check=False).stdout
 
     wanted = read(owner)
     assert wanted
@@ -37,8 +37,8 @@ def test_a_chain_follows_a_restart_and_stopped_sharers_stay_stopped(engine):
         run(engine, name, "--network", f"container:{owner}")
     engine.sampan("stop", "off")
     engine.sampan("restart", "vpn")
-    await_network(engine, "last", "vpn")
-    await_network(engine, "app", "vpn")
+    await_namespace(engine, "last", "vpn")
+    await_namespace(engine, "app", "vpn")
     assert inspect(engine, "off", "{{.State.Status}}") == "exited"
 
 
@@ -50,10 +50,10 @@ def test_sharers_follow_a_namesake_across_a_killed_daemon(engine):
     engine.restart()
     heir = run(engine, "vpn")
     engine.restart()
-    await_network(engine, "app", "vpn")
+    await_namespace(engine, "app", "vpn")
     assert inspect(engine, "app", "{{.HostConfig.NetworkMode}}") == f"container:{heir}"
     engine.sampan("start", "later")
-    await_network(engine, "later", "vpn")
+    await_namespace(engine, "later", "vpn")
 
 
 def test_a_sharer_follows_its_service_only_when_the_owner_is_removed(engine):
@@ -63,7 +63,7 @@ def test_a_sharer_follows_its_service_only_when_the_owner_is_removed(engine):
     run(engine, "two", *SERVICE)
     assert inspect(engine, "app", "{{.HostConfig.NetworkMode}}") == f"container:{first}"
     engine.sampan("rm", "-f", "one")
-    await_network(engine, "app", "two")
+    await_namespace(engine, "app", "two")
 
 
 def test_a_stop_during_the_reconnection_wins(engine):
@@ -76,5 +76,15 @@ def test_a_stop_during_the_reconnection_wins(engine):
     eventually(lambda: "term" in engine.sampan("logs", "app").stdout)
     engine.sampan("stop", "-t", "0", "app")
     engine.sampan("restart", "vpn")
-    await_network(engine, "witness", "vpn")
+    await_namespace(engine, "witness", "vpn")
     assert inspect(engine, "app", "{{.State.Status}}") == "exited"
+
+
+def test_sharers_of_processes_and_ipc_follow_a_replacement(engine):
+    run(engine, "one", *SERVICE, "--ipc", "shareable")
+    for kind in ("pid", "ipc"):
+        run(engine, kind, f"--{kind}", "container:one", "--restart", "always")
+    run(engine, "two", *SERVICE, "--ipc", "shareable")
+    engine.sampan("rm", "-f", "one")
+    for kind in ("pid", "ipc"):
+        await_namespace(engine, kind, "two", kind)

@@ -12,6 +12,7 @@ from sampan.engine.containers.create.mounts import MountPlan
 from sampan.engine.containers.create.own_settings import SHORT_ID, read_own_settings, subtract_image
 from sampan.engine.containers.io import injected
 from sampan.engine.containers.record import AFTER, BESIDE, Container, MountPoint
+from sampan.engine.containers.run.dependencies import change_owner, name_owner
 from sampan.engine.containers.verb import ContainerVerb
 from sampan.engine.definitions.inspected import name_references, split_hostname
 from sampan.engine.definitions.model import ContainerDefinition, ResolvedMount
@@ -70,9 +71,10 @@ class ContainerDefinitions(ContainerVerb, kw_only=True):
     def _export_host(self, container: Container) -> HostSettings:
         """Return today's host settings, with names for ids and without this engine's defaults."""
         host, defaults = name_references(container.host, self._name), self.creator.defaults
-        mode, share = host.NetworkMode, container.share
-        if share and share.owner_names and not self.registry.find(mode.partition(":")[2]):
-            mode = f"container:{share.owner_names[0]}"
+        share = container.share
+        if share and share.owner_names and not self.registry.find(name_owner(host)):
+            host = change_owner(host, share.owner_names[0])
+        mode = host.NetworkMode
         by_id = (
             name for name, one in container.networks.items() if one.network_id.startswith(mode)
         )

@@ -5,14 +5,35 @@ A name may belong to nobody yet, and two containers may need each other.
 
 from collections import defaultdict
 from collections.abc import Callable, Collection, Iterator, Sequence
+from typing import Any
+
+from msgspec.structs import replace
 
 from sampan.engine.containers.create.validate import parse_container_mode
 from sampan.engine.containers.record import Container
 from sampan.lib.ids import ContainerId
 from sampan.lib.labels import COMPOSE
 from sampan.network.model import BRIDGE
+from sampan.wire.containers import HostSettings
 
 Find = Callable[[str], Container | None]
+
+
+def name_owner(host: HostSettings) -> str:
+    """Return the container whose network, or else PID or IPC namespace, is shared; "" if none."""
+    names = map(parse_container_mode, (host.NetworkMode, host.PidMode, host.IpcMode))
+    return next(filter(None, names), "")
+
+
+def change_owner(host: HostSettings, heir: str) -> HostSettings:
+    """Return the settings with `heir` in each place of the container that `name_owner` names."""
+    former = f"container:{name_owner(host)}"
+    changes: dict[str, Any] = {  # mypy can't match the keys with the fields
+        mode: f"container:{heir}"
+        for mode in ("NetworkMode", "PidMode", "IpcMode")
+        if getattr(host, mode) == former
+    }
+    return replace(host, **changes)
 
 
 def list_owners(container: Container, find: Find) -> Iterator[Container]:

@@ -1,4 +1,4 @@
-"""Keep containers with `--network container:` in the network of its owner.
+"""Keep containers with `--network container:` in the network of its owner; also `--pid`, `--ipc`.
 
 Each run of the owner has a new network namespace, and no process can be moved into another one. So
 the sharer is restarted, as soon as the owner runs and its health check has given a verdict. If the
@@ -15,7 +15,6 @@ from contextlib import suppress
 from functools import partial
 from pathlib import Path
 
-import msgspec
 from msgspec import field
 from msgspec.structs import replace
 
@@ -23,7 +22,7 @@ from sampan.engine.causes import caused_by
 from sampan.engine.containers.create.validate import parse_container_mode
 from sampan.engine.containers.record import HEALTH_STARTING, Container, NetworkShare
 from sampan.engine.containers.registry import NoSuchContainer
-from sampan.engine.containers.run.dependencies import needs
+from sampan.engine.containers.run.dependencies import change_owner, name_owner, needs
 from sampan.engine.containers.run.stop import Stopper
 from sampan.engine.containers.verb import ContainerVerb
 from sampan.errors import NotModified, SampanError
@@ -48,7 +47,7 @@ class Reconnector(ContainerVerb, kw_only=True):
     def wake(self) -> None:
         """Check all sharers in the background, each in a task of its own."""
         for container in self.registry.list_all():
-            if parse_container_mode(container.host.NetworkMode) is not None:
+            if name_owner(container.host):
                 self._due.add(container.id)
                 if container.id not in self._active:
                     self._active.add(container.id)
@@ -61,7 +60,7 @@ class Reconnector(ContainerVerb, kw_only=True):
             while identifier in self._due:
                 self._due.discard(identifier)
                 try:
-                    with caused_by("the restart of its network's owner"):
+                    with caused_by("the restart of its namespace's owner"):
                         await self._reconcile(self.registry.get(identifier))
                 except NoSuchContainer:
                     continue
@@ -78,15 +77,15 @@ class Reconnector(ContainerVerb, kw_only=True):
         if not (sharer.share and sharer.share.reconnecting and owner.state.pid):
             return
         is_busy = sharer.id in self.live.starts or self.stopper.restarts.is_held(sharer.id)
-        if is_busy or not _is_ready(owner):
+        if is_busy or self.stopper.is_replaced(owner) or not _is_ready(owner):
             await asyncio.sleep(LOOK_AGAIN_S)
             self._due.add(sharer.id)
         elif not sharer.state.paused:
             await self._restart(sharer, owner)
 
     def _find_owner(self, sharer: Container) -> Container | None:
-        """Return the owner of the sharer's network, or the replacement of a removed owner."""
-        owner = self.registry.find(parse_container_mode(sharer.host.NetworkMode) or "")
+        """Return the owner of the sharer's namespace, or the replacement of a removed owner."""
+        owner = self.registry.find(name_owner(sharer.host))
         if owner is not None or sharer.share is None:
             return owner
         heirs = (
@@ -109,17 +108,16 @@ class Reconnector(ContainerVerb, kw_only=True):
     def _note_owner(self, sharer: Container, owner: Container) -> Container:
         """Return the sharer's record with the owner's id and names, and the decision to restart."""
         share, host, state = sharer.share or NetworkShare(), sharer.host, sharer.state
-        is_heir = self.registry.find(parse_container_mode(host.NetworkMode) or "") is None
+        is_heir = self.registry.find(name_owner(host)) is None
         if is_heir:
-            modes = ("NetworkMode", "IpcMode", "PidMode")
-            shared = [mode for mode in modes if getattr(host, mode) == host.NetworkMode]
-            host = msgspec.structs.replace(host, **dict.fromkeys(shared, f"container:{owner.id}"))
+            host = change_owner(host, owner.id)
         names = dict.fromkeys([*list_names(owner), *(() if is_heir else share.owner_names)])
         is_due = share.reconnecting
         if state.manually_stopped or (sharer.auto_remove and sharer.config.AttachStdout):
             is_due = False  # a restart would take a foreground `run --rm` from its client
         elif state.pid and (is_due or is_heir or owner.state.started_ns > state.started_ns):
-            is_due = not _have_same_network(sharer, owner)
+            is_kept = is_due and self.stopper.is_replaced(owner)
+            is_due = is_kept or not _have_same_namespace(sharer, owner)
         return replace(sharer, host=host, share=NetworkShare(tuple(names)[:NAMES_KEPT], is_due))
 
     async def _restart(self, sharer: Container, owner: Container) -> None:
@@ -155,10 +153,12 @@ def _is_ready(owner: Container) -> bool:
     return not 0 <= gotime.now_ns() - owner.state.started_ns < wait_ns
 
 
-def _have_same_network(sharer: Container, owner: Container) -> bool:
+def _have_same_namespace(sharer: Container, owner: Container) -> bool:
+    modes = {"net": sharer.host.NetworkMode, "pid": sharer.host.PidMode, "ipc": sharer.host.IpcMode}
+    kind = next(kind for kind, mode in modes.items() if parse_container_mode(mode))
     try:
         first, second = (
-            Path(f"/proc/{container.state.pid}/ns/net") for container in (sharer, owner)
+            Path(f"/proc/{container.state.pid}/ns/{kind}") for container in (sharer, owner)
         )
         return first.readlink() == second.readlink()
     except OSError:  # a process has ended

@@ -11,12 +11,14 @@ import signal
 from contextlib import suppress
 from functools import partial
 
+from msgspec.structs import replace
+
 from sampan.engine.causes import SHUTDOWN, caused_by
 from sampan.engine.containers import record
 from sampan.engine.containers.live import WaitOutcome
-from sampan.engine.containers.record import Container
+from sampan.engine.containers.record import Container, NetworkShare
 from sampan.engine.containers.registry import PATIENCE_S
-from sampan.engine.containers.run.dependencies import group_to_stop, map_dependencies
+from sampan.engine.containers.run.dependencies import group_to_stop, map_dependencies, name_owner
 from sampan.engine.containers.run.restart_policy import Restarts
 from sampan.engine.containers.run.start import ContainerStarter
 from sampan.engine.containers.verb import ContainerVerb
@@ -156,6 +158,8 @@ class Stopper(ContainerVerb, kw_only=True):
         container = self.registry.find(identifier)
         if container is not None and container.state.restarting:
             await self._call_off(identifier)
+        if container is not None and timeout_s is not None and self.is_replaced(container):
+            await self._interrupt_sharers(container)
         container = self.registry.find(identifier)
         if container is None or not container.state.pid:
             return
@@ -178,6 +182,21 @@ class Stopper(ContainerVerb, kw_only=True):
                 )
         finally:
             ended.cancel()
+
+    def is_replaced(self, container: Container) -> bool:
+        """Return whether the container is hidden by an update, or has to stop for a successor."""
+        return bool(container.succession or self.registry.find_stand_in(container.id))
+
+    async def _interrupt_sharers(self, owner: Container) -> None:
+        """Stop the containers in the owner's PID namespace, which the kernel would kill with it.
+
+        The reconnector starts them again after the update.
+        """
+        for sharer in self.registry.list():
+            is_inside = sharer.host.PidMode == f"container:{owner.id}"
+            is_follower = name_owner(sharer.host) == owner.id and not sharer.auto_remove
+            if is_inside and is_follower and sharer.state.pid and self.registry.find(sharer.id):
+                await self.interrupt(await self.registry.update(sharer.id, _mark_reconnecting))
 
     async def _call_off(self, identifier: ContainerId) -> None:
         """Cancel the pending restart of a container that is between two runs."""
@@ -226,6 +245,10 @@ def choose_stop_signal(container: Container) -> int:
         return parse_signal(container.config.StopSignal or "SIGTERM")
     except InvalidSignal:
         return int(signal.SIGTERM)
+
+
+def _mark_reconnecting(sharer: Container) -> Container:
+    return replace(sharer, share=replace(sharer.share or NetworkShare(), reconnecting=True))
 
 
 async def _ends_within(ended: asyncio.Future[WaitOutcome], timeout_s: float | None) -> bool:
