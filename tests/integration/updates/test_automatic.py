@@ -198,3 +198,15 @@ def test_an_update_waits_while_a_mounted_path_is_gone(engine, registry, tmp_path
     eventually(lambda: checkout.exists() or refusal in engine.log.read_text())
     assert not checkout.exists()
     assert engine.sampan("exec", "site", "cat", "/app.conf").stdout == "private"
+
+
+def test_an_update_waits_while_a_device_is_gone(engine, registry, tmp_path):
+    stick = tmp_path / "stick"
+    stick.symlink_to("/dev/null")
+    image = registry.release("radio:latest", "one")
+    options = ("--name=radio", "-lorg.sampan.update=digest", "-v/data", *QUICK)
+    engine.sampan("run", "-d", *options, f"--device={stick}:/dev/stick", image, "sh", "/main")
+    stick.unlink()
+    registry.release("radio:latest", "two")
+    eventually(lambda: str(stick) in engine.log.read_text())
+    engine.sampan("exec", "radio", "true")

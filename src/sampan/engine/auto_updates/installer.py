@@ -25,6 +25,7 @@ from sampan.engine.containers.verb import ContainerVerb
 from sampan.engine.definitions.containers import ContainerDefinitions
 from sampan.engine.definitions.model import ContainerDefinition
 from sampan.engine.definitions.order import order_to_start
+from sampan.engine.updates.lost_devices import check_devices
 from sampan.engine.updates.lost_sources import check_sources
 from sampan.engine.updates.policy import read_policy
 from sampan.engine.updates.replacer import ReplaceOptions, Replacer
@@ -82,6 +83,7 @@ class Installer(ContainerVerb, kw_only=True):
             _check_needs(project, migrations)
             for member in members:
                 await self.workers.run(check_sources, member, member.mounts, with_folders=True)
+                await self.workers.run(check_devices, member, member)
             if not project.replicas:
                 await self._take_steps(first.group, members, migrations, release)
                 return

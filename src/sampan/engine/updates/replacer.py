@@ -32,6 +32,7 @@ from sampan.engine.definitions.model import ContainerDefinition
 from sampan.engine.updates.drain import IDLE_S
 from sampan.engine.updates.handover import ContainerHandover
 from sampan.engine.updates.history import ProjectHistories
+from sampan.engine.updates.lost_devices import check_devices
 from sampan.engine.updates.lost_sources import check_sources
 from sampan.engine.updates.outcomes import name_version
 from sampan.engine.updates.policy import explain_stop_first, read_policy
@@ -209,6 +210,7 @@ class Replacer(ContainerVerb, kw_only=True):
         planned, why = await self.plan(old, request, options)
         new = planned.container
         await self.workers.run(check_sources, old, new.mounts, with_folders=False)
+        await self.workers.run(check_devices, old, new)
         stop_first_role = record.AFTER if old.state.running else record.UNSTARTED
         succession = Succession(
             stop_first_role if why else record.BESIDE,

@@ -1,0 +1,22 @@
+"""Refuse an update whose new container would lack a device.
+
+A container goes on when a USB stick is unplugged or gets another name, but it can't start again.
+So no undo could bring the old version back.
+"""
+
+from sampan.engine.containers.record import Container
+from sampan.errors import Conflict
+from sampan.runtime.spec.devices import NoSuchDevice, list_mapped_devices
+
+
+def check_devices(old: Container, new: Container) -> None:
+    """Raise Conflict if `old` runs, and the host lacks a device of `new`. Blocks."""
+    if not old.state.pid:
+        return
+    try:
+        list_mapped_devices(new.host.Devices or ())
+    except NoSuchDevice as error:
+        raise Conflict(
+            f"{old.name} goes on as it is, since a new container couldn't start: {error.message}",
+            hint="plug the device in, or correct its path",
+        ) from error
