@@ -1,5 +1,6 @@
 """Decide how a container is replaced: the labels that say so, and what forces a pause. Pure."""
 
+import re
 from collections.abc import Iterable, Mapping
 
 from msgspec import Struct
@@ -15,6 +16,8 @@ from sampan.lib.units import NANOS
 from sampan.network.model import BRIDGE, HOST, NULL_DRIVER
 
 TIMEOUT_S = 60.0
+# Many programs can use these at once. Others, such as USB sticks and tuners, may serve only one.
+_SHARED_DEVICES = re.compile(r"/dev/(dri(/.*)?|nvidia.*|kfd|net/tun|fuse|kvm|kmsg|null|u?random)")
 
 
 class ReplacePolicy(Struct, frozen=True):
@@ -92,8 +95,14 @@ def explain_stop_first(
         "it is on a network that is no bridge": bool(drivers - {BRIDGE, NULL_DRIVER}),
         "it has a fixed address": any(map(_is_fixed, new.networks.values())),
         "a published port moves to another address": _has_moved_port(old, new),
+        "it has a device": _has_exclusive_device(old) and _has_exclusive_device(new),
     }
     return next((reason for reason, holds in reasons.items() if holds), "")
+
+
+def _has_exclusive_device(container: Container) -> bool:
+    devices = container.host.Devices or ()
+    return any(not _SHARED_DEVICES.fullmatch(device.PathOnHost) for device in devices)
 
 
 def _is_fixed(membership: NetworkMembership) -> bool:

@@ -4,7 +4,7 @@ import pytest
 
 from sampan.engine.containers.record import RunState
 from sampan.engine.updates.policy import choose_timeout_s, explain_stop_first, read_policy
-from sampan.wire.containers import ContainerConfig, HealthConfig, HostSettings
+from sampan.wire.containers import ContainerConfig, DeviceMapping, HealthConfig, HostSettings
 from unit.engine.containers.samples import container
 
 S = 1_000_000_000
@@ -45,3 +45,20 @@ def test_a_pause_has_its_reason(settings, host, has_common_data, why):
     new = container(host=HostSettings(**host))
     policy = read_policy({f"org.sampan.update.{key}": text for key, text in settings.items()})
     assert explain_stop_first(old, new, policy, [], has_common_data=has_common_data) == why
+
+
+@pytest.mark.parametrize(
+    ("path", "why"),
+    [
+        ("/dev/ttyUSB0", "it has a device"),
+        ("/dev/bus/usb", "it has a device"),
+        ("/dev/dri", ""),
+        ("/dev/dri/renderD128", ""),
+        ("/dev/net/tun", ""),
+    ],
+)
+def test_two_versions_share_only_devices_that_are_made_for_it(path, why):
+    host = HostSettings(Devices=[DeviceMapping(PathOnHost=path)])
+    old = container(state=RunState(pid=7, started_ns=1), host=host)
+    new = container(host=host)
+    assert explain_stop_first(old, new, read_policy({}), [], has_common_data=False) == why
