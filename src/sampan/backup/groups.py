@@ -90,6 +90,11 @@ def warn_of_gaps(
     for source in sources:
         if source.left_out == ELSEWHERE:
             gaps.append(f"{source.path} isn't on this machine, so only its containers are saved")
+        gaps += [
+            f"a label can't leave out the pattern {pattern}: move it to --exclude"
+            for pattern in sorted(source.idle_patterns)
+            if not source.left_out
+        ]
     for gap in gaps:
         send(warning=f"Warning: {gap}")
 

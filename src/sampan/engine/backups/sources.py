@@ -92,7 +92,7 @@ class DataSource(Struct, kw_only=True):
 
     `lack` says why it can't be saved, and `left_out` why it needn't be. `is_expected` is false if
     its size may surprise the owner. The paths in `excluded` lie inside it, and so do those that
-    its `patterns` match.
+    its `patterns` match. `idle_patterns` come from a label, which takes only paths.
     """
 
     path: str
@@ -106,6 +106,7 @@ class DataSource(Struct, kw_only=True):
     lack: str = ""
     excluded: list[str] = []
     patterns: list[str] = []
+    idle_patterns: set[str] = set()
 
     @property
     def name(self) -> str:
@@ -265,7 +266,11 @@ class _SourceFinder:
                 source.is_wanted |= is_saved or mount.Type == "volume"
                 source.is_needed |= user.has_run and not (user.is_passing or user.has_long_ended)
             ends = (path.removeprefix(place) for path in excluded if is_within(path, [place]))
-            self._labelled |= {source.path + end for end in ends}
+            for end in ends:
+                if is_pattern(end) and not os.path.lexists(source.path + end):
+                    source.idle_patterns.add(name_path(source.path + end))
+                else:
+                    self._labelled.add(source.path + end)
         if is_saved and folder != "/":
             found += map(self._add_project_file, self._projects.list_files(folder, user.labels))
             for file in list_compose_files(user.labels):

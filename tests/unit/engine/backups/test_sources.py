@@ -119,3 +119,9 @@ def test_a_missing_path_is_lacking_only_if_it_was_in_use(judge, tmp_path):
         "gone": "it doesn't exist: make it, or remove ran"
     }
     assert judge(use("new", tmp_path / "gone", has_run=False)) == {"gone": "doesn't exist"}
+
+
+def test_a_pattern_in_a_label_is_not_reported_as_excluded(judge, tmp_path):
+    (tmp_path / "media/M*A*S*H").mkdir()
+    labels = {EXCLUDE: "/in/media/*.log,/in/media/M*A*S*H"}
+    assert judge(use("player", tmp_path / "media", labels=labels)) == {"media": ["M*A*S*H"]}
