@@ -70,8 +70,14 @@ class Certificates:
     def reread(self, config: DaemonConfig) -> None:
         """Load the certificates again. Raises UnusableTls, and then keeps the old ones."""
         context = make_server_context(config)
-        if context is not None:
-            self._context = context
+        if context is None:
+            return
+        if self._context.verify_mode == ssl.CERT_REQUIRED and not config.tls_verify:
+            raise UnusableTls(
+                "turning tlsverify off needs a restart: everyone who can connect would be root "
+                "on this machine"
+            )
+        self._context = context
 
 
 def make_server_context(config: DaemonConfig) -> ssl.SSLContext | None:

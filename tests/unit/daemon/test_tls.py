@@ -90,3 +90,17 @@ def test_unprotected_sockets_are_reported(configured):
     (found,) = tls.list_warnings(configured({}, "-H", "tcp://127.0.0.1:1", "--tls"))
     assert "https://127.0.0.1:1 without client certificates" in found
     assert tls.list_warnings(configured({}, "-H", "tcp://127.0.0.1:1", "--tlsverify")) == ()
+
+
+@pytest.mark.parametrize("settings", [{"tls": True}, {"tlsverify": False}])
+def test_a_reload_can_add_client_certificates_but_not_drop_them(
+    configured, files, monkeypatch, settings
+):
+    monkeypatch.setenv("DOCKER_CERT_PATH", str(files))
+    unverified = configured(settings)
+    certificates = tls.Certificates(make_server_context(unverified))
+    certificates.reread(unverified)
+    certificates.reread(configured({"tlsverify": True}))
+    with pytest.raises(UnusableTls, match="needs a restart"):
+        certificates.reread(unverified)
+    assert certificates.current().verify_mode == ssl.CERT_REQUIRED
