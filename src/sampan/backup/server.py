@@ -91,7 +91,10 @@ def list_swarm_gaps(client: Client, trees: list[SavedTree]) -> list[str]:
 def check_guards(index: BackupIndex, engine: EngineData) -> None:
     """Raise Conflict if the saved engine had a guarding setting that this one lacks or widens."""
     saved = index.server.guards
-    lacking = [_render_setting(key, saved[key]) for key in saved if key not in engine.server.guards]
+    present = set(engine.server.guards)
+    if present & {"publish-mode", "iptables"}:  # with either, all ports obey the host's firewall
+        present |= {"iptables", "ip6tables"}
+    lacking = [_render_setting(key, saved[key]) for key in saved if key not in present]
     if lacking:
         raise Conflict(
             "no data was restored, and nothing started: the saved engine had "

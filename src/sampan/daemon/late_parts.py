@@ -182,6 +182,10 @@ def _list_guards(config: DaemonConfig) -> dict[str, str]:
     guards = {}
     if config.publish_mode == "firewall":
         guards["publish-mode"] = "firewall"
+    if not config.iptables:
+        guards["iptables"] = "false"
+    elif config.ip6tables is False:
+        guards["ip6tables"] = "false"
     if config.userns_remap:
         guards["userns-remap"] = config.userns_remap
     if config.ip not in ("", "0.0.0.0", "::"):

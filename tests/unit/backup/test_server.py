@@ -6,6 +6,8 @@ import pytest
 
 from sampan.backup.model import SavedTree
 from sampan.backup.server import SWARM_COPY, check_guards, list_swarm_gaps
+from sampan.daemon.configuration.config import DaemonConfig
+from sampan.daemon.late_parts import _list_guards
 from sampan.errors import Conflict
 
 
@@ -42,3 +44,16 @@ def test_a_restore_refuses_only_a_wider_address(narrow, wide):
 def test_a_new_machine_may_have_another_address_of_the_same_kind(capsys):
     check_guards(make_setup("10.0.0.1"), make_setup("192.168.1.2"))
     assert "192.168.1.2" in capsys.readouterr().out
+
+
+def make_engine(**settings):
+    return Mock(server=Mock(guards=_list_guards(DaemonConfig(**settings))))
+
+
+@pytest.mark.parametrize("key", ["iptables", "ip6tables"])
+def test_ports_that_obeyed_the_hosts_firewall_still_do_after_a_restore(key):
+    saved = make_engine(**{key: False})
+    with pytest.raises(Conflict, match=f'"{key}": false'):
+        check_guards(saved, make_engine())
+    for engine in (saved, make_engine(iptables=False), make_engine(publish_mode="firewall")):
+        check_guards(saved, engine)
