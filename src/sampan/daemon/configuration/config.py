@@ -81,10 +81,12 @@ class DaemonConfig(Struct, metaclass=NoteCollector, frozen=True):
         key="tlsverify",
     )
     tls_ca: str = setting(
-        "", "Trust certs signed only by this CA", flag="tlscacert", key="tlscacert"
+        "", "Trust certs signed only by this CA", flag="tlscacert", key="tlscacert", live=True
     )
-    tls_cert: str = setting("", "Path to TLS certificate file", flag="tlscert", key="tlscert")
-    tls_key: str = setting("", "Path to TLS key file", flag="tlskey", key="tlskey")
+    tls_cert: str = setting(
+        "", "Path to TLS certificate file", flag="tlscert", key="tlscert", live=True
+    )
+    tls_key: str = setting("", "Path to TLS key file", flag="tlskey", key="tlskey", live=True)
 
     # the default bridge, and networks in general
     bridge: str = setting("", "Name of the default bridge, or none", short="b")
