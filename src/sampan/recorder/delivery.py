@@ -119,8 +119,19 @@ def _check_recipients(url: str) -> None:
     """Raise InvalidArgument for a mail's recipient that Apprise would drop in silence."""
     if not url.lower().startswith("mailto"):
         return
-    for key, recipients in parse_qsl(url.partition("?")[2]):
-        if key.lower() in {"to", "cc", "bcc"} and "<" not in recipients:  # a name may have commas
+    query = url.partition("?")[2].replace(";", "&")  # Apprise splits at both
+    seen: set[str] = set()
+    for key, recipients in parse_qsl(query, keep_blank_values=True):
+        is_stray_address = "@" in key
+        if key.lower() not in {"to", "cc", "bcc"} and not is_stray_address:
+            continue
+        if is_stray_address or key.lower() in seen or re.search(r"@[\w.-]+;[^\s,]+@", recipients):
+            raise InvalidArgument(
+                "Apprise would send to only one of these recipients",
+                hint="add a URL for each recipient; in a password, write & as %26 and ; as %3B",
+            )
+        seen.add(key.lower())
+        if "<" not in recipients:  # a name may have commas
             for recipient in recipients.split(","):
                 if recipient.strip() and "@" not in recipient:
                     raise InvalidArgument(f"{clean(recipient)} is no mail address")

@@ -51,3 +51,16 @@ async def test_an_old_apprise_gives_a_mail_password_to_any_server(
     program.chmod(0o755)
     monkeypatch.setenv("PATH", str(tmp_path))
     assert bool(await delivery.explain_risk(delivery.AlertReceiver(url))) == is_warned
+
+
+@pytest.mark.parametrize("joint", [";", "%3B", "&to=", "&"])
+async def test_recipients_of_which_apprise_keeps_one_are_refused(joint):
+    receiver = delivery.AlertReceiver(f"mailto://127.0.0.1:9?to=ann@a.test{joint}bob@a.test")
+    with pytest.raises(InvalidArgument, match="only one of these recipients"):
+        await delivery.check_receiver(receiver)
+
+
+@pytest.mark.parametrize("rest", [";", ",bob@a.test", ";cc=bob@a.test", "&user=me&pass=a%3Bb@c"])
+def test_recipients_that_apprise_keeps_are_accepted(rest):
+    url = f"mailto://127.0.0.1:9?from=me@a.test&to=ann@a.test{rest}"
+    delivery._check_recipients(url)
