@@ -82,3 +82,10 @@ def test_stack_deploy_foresees_and_changes_nothing(sampan, engine, registry, sta
     ]
     assert outcome.status == 2
     assert [path for path in engine.paths() if path[:3] != "GET"] == ["POST /secrets/sec1/update"]
+
+
+def test_a_later_file_takes_a_published_port_over(sampan, write):
+    write("a.yml", "services: {web: {image: nginx, ports: ['80:3000', '80:53/udp', '71', '72']}}")
+    write("b.yml", "services: {web: {ports: ['80:8080']}}")
+    lines = sampan("stack", "config", "-c", "a.yml", "-c", "b.yml").out.splitlines()
+    assert {line.split()[-1] for line in lines if "target:" in line} == {"8080", "53", "71", "72"}

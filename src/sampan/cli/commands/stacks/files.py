@@ -7,7 +7,7 @@ from sampan.cli.context import Context
 from sampan.compose.load.load import LoadOptions, load_project, load_tree
 from sampan.compose.load.text import read_yaml_text
 from sampan.compose.model.encode import to_yaml
-from sampan.compose.model.model import Project
+from sampan.compose.model.model import ComposeService, Project
 from sampan.compose.stack.config import render_stack
 from sampan.compose.stack.spec import find_unsupported_key
 from sampan.lib.records import replace
@@ -40,7 +40,21 @@ def load_stack(context: Context, flags: Flags, name: str, *, normalise: bool = T
     for warning in project.warnings:
         if "`version` is obsolete" not in warning:  # not here
             context.err(f"{warning}\n")
+    if len(options.files) > 1:
+        services = {key: _override_ports(service) for key, service in project.services.items()}
+        project = replace(project, services=services)
     return project
+
+
+def _override_ports(service: ComposeService) -> ComposeService:
+    """Keep the last entry for each published port, as `docker stack` merges files."""
+    last = {(port.published, port.protocol or "tcp"): port for port in service.ports}
+    ports = tuple(
+        port
+        for port in service.ports
+        if port.published in {"", "0"} or port is last[port.published, port.protocol or "tcp"]
+    )
+    return replace(service, ports=ports)
 
 
 def run_stack_config(context: Context, flags: Flags, _words: list[str]) -> None:
