@@ -49,6 +49,19 @@ def resolve_environment(
     return replace(service, environment={**found, **own}, env_file=())
 
 
+def list_interpreted_variables(
+    service: ComposeService, environment: Mapping[str, str]
+) -> list[str]:
+    """Return the variables that would differ if env files without a `format` were read raw."""
+    files = tuple(replace(file, format=file.format or "raw") for file in service.env_file)
+    try:
+        raw = resolve_environment(replace(service, env_file=files), environment, lambda _: None)
+    except InvalidArgument:
+        return []  # a line such as `export A=b` has only Compose's reading
+    values = resolve_environment(service, environment, lambda _: None).environment
+    return sorted(name for name, value in values.items() if raw.environment.get(name) != value)
+
+
 def _read_env_file(file: EnvFile, found: dict[str, str], lookup: Lookup, warn: Report) -> None:
     path = Path(file.path)
     if not path.exists():

@@ -89,3 +89,20 @@ def test_a_later_file_takes_a_published_port_over(sampan, write):
     write("b.yml", "services: {web: {ports: ['80:8080']}}")
     lines = sampan("stack", "config", "-c", "a.yml", "-c", "b.yml").out.splitlines()
     assert {line.split()[-1] for line in lines if "target:" in line} == {"8080", "53", "71", "72"}
+
+
+@pytest.mark.parametrize(
+    ("entry", "is_warned"),
+    [
+        ("a.env", True),
+        ("{path: a.env, format: raw}", False),
+        ("{path: a.env, format: .env}", False),
+    ],
+)
+def test_variables_that_docker_reads_differently_are_named(sampan, write, entry, is_warned):
+    write("a.env", "PLAIN=x\nCUT=hush #1\nQUOTED='hush'\nOWN='x'\n")
+    write("a.yml", f"services:\n  web: {{image: nginx, environment: [OWN=y], env_file: [{entry}]}}")
+    said = sampan("stack", "config", "-c", "a.yml").err
+    assert bool(said) == is_warned
+    assert ("gives CUT, QUOTED other values" in said) == is_warned
+    assert "hush" not in said

@@ -4,6 +4,7 @@ import sys
 
 from sampan.cli.command import Command, Exit
 from sampan.cli.context import Context
+from sampan.compose.load.environment import list_interpreted_variables
 from sampan.compose.load.load import LoadOptions, load_project, load_tree
 from sampan.compose.load.text import read_yaml_text
 from sampan.compose.model.encode import to_yaml
@@ -40,10 +41,23 @@ def load_stack(context: Context, flags: Flags, name: str, *, normalise: bool = T
     for warning in project.warnings:
         if "`version` is obsolete" not in warning:  # not here
             context.err(f"{warning}\n")
+    _warn_of_env_files(context, replace(options, normalise=normalise))
     if len(options.files) > 1:
         services = {key: _override_ports(service) for key, service in project.services.items()}
         project = replace(project, services=services)
     return project
+
+
+def _warn_of_env_files(context: Context, options: LoadOptions) -> None:
+    """Name the variables that differ from those of `docker stack`, which reads env files raw."""
+    project = load_project(replace(options, resolve_environment=False))
+    for service in project.services.values():
+        if names := list_interpreted_variables(service, project.environment):
+            context.err(
+                f'Warning: service "{service.name}": env_file gives {", ".join(names)} other values'
+                " than with `docker stack`, which keeps quotes, $ and #. For Docker's values, write"
+                " `env_file: [{path: FILE, format: raw}]`; for the present ones, `format: .env`\n"
+            )
 
 
 def _override_ports(service: ComposeService) -> ComposeService:
