@@ -1,16 +1,20 @@
-"""Check the logs of an SQLite database whose file is restored alone.
+"""Check the logs of an SQLite database whose file is mounted or restored alone.
 
 SQLite keeps changes in NAME-wal or NAME-journal, and applies such a log to whatever file has that
 NAME. So a present log changes the restored database, and without its saved log it isn't whole:
 https://www.sqlite.org/howtocorrupt.html, sections 1.3 and 1.4.
 """
 
+import os
+from contextlib import suppress
 from pathlib import Path
 
 from sampan.backup.layers import list_files
 from sampan.backup.model import BackupIndex, SavedTree
 from sampan.backup.restic import Restic
+from sampan.engine.backups.sources import DataUser, is_within
 from sampan.errors import Conflict
+from sampan.linux.beneath import open_beneath
 
 _HEADER = b"SQLite format 3\0"
 _ENDINGS = ("-wal", "-journal")
@@ -21,6 +25,31 @@ def is_database(path: Path) -> bool:
         return False
     with path.open("rb") as file:
         return file.read(len(_HEADER)) == _HEADER
+
+
+def list_unmounted_logs(user: DataUser, index: BackupIndex) -> list[str]:
+    """Return the paths in a running container of saved databases' logs that no mount holds."""
+    mounts = [mount for mount in user.mounts if mount.Type in {"bind", "volume"}]
+    mounted = [mount.Destination for mount in mounts]
+    logs = []
+    for mount in mounts:
+        log = f"{mount.Destination}-wal"
+        if not user.pid or not mount.RW or is_within(log, mounted):
+            continue
+        with suppress(OSError):  # no log, or the container has ended or hides its files
+            if _measure_in_container(user.pid, log):
+                path = os.path.realpath(Path(mount.Source, mount.Subpath))
+                if index.find_tree(path) and is_database(Path(path)):
+                    logs.append(log)
+    return logs
+
+
+def _measure_in_container(pid: int, path: str) -> int:
+    descriptor = open_beneath(Path(f"/proc/{pid}/root"), path, os.O_PATH)
+    try:
+        return os.fstat(descriptor).st_size
+    finally:
+        os.close(descriptor)
 
 
 def check_no_log(target: Path) -> None:

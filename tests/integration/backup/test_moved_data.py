@@ -30,6 +30,16 @@ def test_a_container_that_has_another_folder_than_its_path_is_noticed(engine, tm
     assert (data / "rows").read_text() == "rows"
 
 
+def test_a_database_log_that_stays_in_its_container_is_a_lack(engine, tmp_path):
+    files = {"alone.db": "SQLite format 3\0", "whole.db": "SQLite format 3\0", "whole.db-wal": "x"}
+    write_files(tmp_path, files)
+    engine.start_idle("app", *(f"-v{tmp_path}/{name}:/{name}" for name in files))
+    engine.docker("exec", "app", "sh", "-c", "echo rows >/alone.db-wal")
+    said = refuse(engine.sampan, "backup")
+    assert "/alone.db-wal of app" in said
+    assert "whole.db" not in said
+
+
 def test_the_last_backup_of_a_project_that_is_down_stays(engine, tmp_path):
     shop = tmp_path / "shop"
     write_files(shop, {"data/rows": "rows"})

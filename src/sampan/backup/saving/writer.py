@@ -26,8 +26,15 @@ from sampan.backup.saving.pausing import WriterPause, pause_writers
 from sampan.backup.saving.reading import TreeReader, hash_text
 from sampan.backup.server import list_task_images, renew_swarm_snapshot
 from sampan.backup.session import INDEX, BackupSession, locate_data
+from sampan.backup.sqlite_logs import list_unmounted_logs
 from sampan.engine.backups.model import JobOutcome
-from sampan.engine.backups.sources import DataUser, explain_dropped, explain_emptied, list_sources
+from sampan.engine.backups.sources import (
+    DataUser,
+    EngineData,
+    explain_dropped,
+    explain_emptied,
+    list_sources,
+)
 from sampan.lib.labels import BACKUP, BACKUP_DUMP, read_labels
 from sampan.lib.units import human_size
 
@@ -185,6 +192,7 @@ class BackupWriter:
         planned = {one.name: one.lack for one in self._sources if not one.left_out}
         mounted = {mount.Source for one in self._containers.values() for mount in one.Mounts}
         engine, saved, unsaved = locate_data(self._session.client), [], {}
+        self._note_unmounted_logs(engine)
         for source in list_sources(engine, self._session.settings):
             tree = index.find_tree(source.path)
             if source.name in lost and not tree:
@@ -212,6 +220,20 @@ class BackupWriter:
         for sentence in explain_dropped(dropped):
             send(warning=f"Warning: {sentence}")
         return JobOutcome(saved=saved, unsaved=unsaved, emptied=index.emptied, dropped=dropped)
+
+    def _note_unmounted_logs(self, engine: EngineData) -> None:
+        """Note SQLite's logs inside containers as problems; only warn if there is a dump."""
+        reason = (
+            "SQLite keeps its newest changes there, outside the mounted file: run `PRAGMA "
+            "wal_checkpoint(TRUNCATE)` in the container, then mount its whole folder"
+        )
+        for user in engine.users:
+            for log in list_unmounted_logs(user, self._index):
+                title = f"{log} of {user.name}"
+                if user.labels.get(BACKUP_DUMP):
+                    send(warning=f"Warning: {title} isn't saved, so restore the dump. {reason}")
+                else:
+                    self._session.problems[title] = reason
 
     def _note_losses(self) -> dict[str, str]:
         """Note the places that were emptied. Give those that are lost a flaw, and return
