@@ -228,7 +228,7 @@ class JobRunner:
         """Create and start the run's container. No run is launched twice."""
         means, run = self._means, self.run
         name = f"job-{self.job.name}-{run.iteration}-{short(run.id)}"
-        error = "the engine stopped while it started the run" if self._is_left_over else ""
+        error = "the engine stopped or failed while starting the run" if self._is_left_over else ""
         if not error and not self.record.ending:
             self._is_left_over = True  # also if the outcome can't be saved
             request = codec.decode(self.spec.container_spec, CreateRequest)
