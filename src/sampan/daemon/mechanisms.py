@@ -90,11 +90,19 @@ async def start_mechanisms(core: Core, stack: AsyncExitStack) -> Mechanisms:
             events=core.events,
             workers=workers,
             trash=core.trash,
+            list_of_jobs=lambda: _list_job_volumes(core),
         ),
         programs=SeccompPrograms(),
         init_path=config.init_path or needs.INIT.find(),
         remapping=remapping,
     )
+
+
+def _list_job_volumes(core: Core) -> set[str]:
+    from sampan.engine.jobs.needs import list_job_volumes
+    from sampan.engine.jobs.store import JobStore
+
+    return list_job_volumes(JobStore(core.storage.documents("jobs")))
 
 
 async def _close_network(network: NodeNetworking, layout: CgroupLayout, core: Core) -> None:

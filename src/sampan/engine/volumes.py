@@ -7,7 +7,7 @@ whatever is in it.
 """
 
 from collections import Counter
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from collections.abc import Set as AbstractSet
 from contextlib import contextmanager, nullcontext, suppress
 from pathlib import Path
@@ -56,6 +56,7 @@ class Volumes(Collaborator, kw_only=True):
     events: EventLog
     workers: Workers
     trash: Trash | None = None
+    list_of_jobs: Callable[[], AbstractSet[str]] = frozenset  # names of volumes; blocks
     _held: Counter[str] = field(default_factory=Counter)
     _locks: KeyedLocks = field(default_factory=KeyedLocks)
 
@@ -170,15 +171,16 @@ class Volumes(Collaborator, kw_only=True):
         """Return the volumes that only containers in `leaving` use: anonymous ones, or `all`.
 
         Volumes with options stay: their data lies elsewhere, and whoever names such a volume again
-        would silently get an empty folder of this machine.
+        would silently get an empty folder of this machine. The volumes of jobs stay too.
         """
         filters.check_keys(PRUNE_FILTERS)
         everything = filters.boolean("all")
+        of_jobs = await self.workers.run(self.list_of_jobs)
         used = self.users.volumes_in_use()
         return [
             volume
             for volume in await self.workers.run(self.store.list)
-            if set(used.get(volume.name, ())) <= leaving
+            if set(used.get(volume.name, ())) <= leaving and volume.name not in of_jobs
             if not volume.options and (volume.anonymous or everything)
             if filters.match_labels(volume.labels) and filters.match_no_labels(volume.labels)
         ]

@@ -139,9 +139,12 @@ def test_run_rm_ends_after_its_anonymous_volume(engine):
     assert not list(engine.home.glob("data/volumes/*/_data"))
 
 
-def test_prunes_spare_the_image_of_a_job(engine):
-    engine.sampan("job", "create", "--schedule", "@yearly", "nightly", BUSYBOX, "true")
+def test_prunes_spare_the_needs_of_a_job(engine):
+    engine.docker("volume", "create", "archive")
+    flags = ["--schedule=@yearly", "-varchive:/archive"]
+    engine.sampan("job", "create", *flags, "nightly", BUSYBOX, "true")
     engine.restart()
+    assert "archive" not in engine.docker("volume", "prune", "-af").stdout
     assert "untagged" not in engine.docker("system", "prune", "-af").stdout
     assert engine.call("GET", "/system/df")["Images"][0]["Containers"] == 1
     engine.sampan("job", "rm", "nightly")

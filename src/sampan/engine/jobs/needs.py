@@ -1,0 +1,18 @@
+"""Name the volumes and networks that jobs need for their next runs, so that prunes spare them.
+
+Between two runs a job may have no container, so only its stored request tells what it uses.
+"""
+
+from sampan.engine.backups.sources import list_job_mounts
+from sampan.engine.definitions.model import JobDefinition
+from sampan.engine.jobs.store import JobStore
+
+
+def list_job_volumes(store: JobStore) -> set[str]:
+    """Return the names of the volumes that jobs mount. Blocks."""
+    return {mount.Name for job in _list_jobs(store) for mount in list_job_mounts(job)}
+
+
+def _list_jobs(store: JobStore) -> list[JobDefinition]:
+    jobs = [record.job for record in store.load()]
+    return [JobDefinition(Name=job.name, Spec=job.spec) for job in jobs if job.spec]
