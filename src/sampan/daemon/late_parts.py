@@ -32,6 +32,7 @@ from sampan.engine.definitions.model import EngineDefinitions
 from sampan.engine.definitions.service import DefinitionService
 from sampan.engine.disk_usage import DiskUsages
 from sampan.engine.findings import ProblemWatch
+from sampan.engine.jobs.needs import list_job_networks
 from sampan.engine.jobs.store import JobStore
 from sampan.engine.networks import LocalNetworks
 from sampan.engine.prune_preview import PrunePreview
@@ -154,12 +155,14 @@ def _watch_swarm(core: Core, swarm: SwarmSeat, recorder: Recorder) -> None:
 
 
 def _make_networks(core: Core, parts: Mechanisms, swarm: SwarmSeat) -> LocalNetworks:
+    jobs = JobStore(core.storage.documents("jobs"))
     return LocalNetworks(
         service=parts.network,
         containers=core.containers,
         events=core.events,
         trash=core.trash,
         is_in_swarm=swarm.has_network,
+        list_of_jobs=lambda: core.workers.run(list_job_networks, jobs),
     )
 
 

@@ -4,7 +4,7 @@ The networks themselves belong to `network.service.NetworkService`. Containers a
 disconnected in `engine.containers.run.connect`.
 """
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, nullcontext
 from ipaddress import ip_network
 
@@ -19,6 +19,7 @@ from sampan.engine.trash.rules import NETWORK
 from sampan.engine.trash.store import Trash, plan_entry
 from sampan.errors import AlreadyExists, Denied, InvalidArgument, NotFound
 from sampan.lib.go import gotime
+from sampan.lib.ids import short
 from sampan.lib.structs import Collaborator
 from sampan.network.model import (
     BRIDGE,
@@ -58,6 +59,7 @@ class LocalNetworks(Collaborator, kw_only=True):
     service: NodeNetworking
     containers: ContainerRegistry
     events: EventLog
+    list_of_jobs: Callable[[], Awaitable[set[str]]] | None = None  # names or ids of networks
     trash: Trash | None = None
     is_in_swarm: Callable[[str], bool] = lambda _: False  # the name of a network
 
@@ -147,6 +149,7 @@ class LocalNetworks(Collaborator, kw_only=True):
         except ValueError as error:
             raise InvalidFilter("until", until[0]) from error
         networks = await self.service.list()
+        of_jobs = await self.list_of_jobs() if self.list_of_jobs else set()
         # These may be between two runs, and so without an endpoint.
         returning = [container for container in self.containers.list() if container.state.running]
         returning += self.containers.list_halves()
@@ -156,6 +159,7 @@ class LocalNetworks(Collaborator, kw_only=True):
             for network in networks
             if not network.config_only
             and network.id not in needed
+            and of_jobs.isdisjoint((network.name, network.id, short(network.id)))
             and network.scope == "local"
             and (before_ns is None or network.created_ns < before_ns)
             and filters.match_labels(network.labels)

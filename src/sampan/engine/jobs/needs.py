@@ -13,6 +13,15 @@ def list_job_volumes(store: JobStore) -> set[str]:
     return {mount.Name for job in _list_jobs(store) for mount in list_job_mounts(job)}
 
 
+def list_job_networks(store: JobStore) -> set[str]:
+    """Return the names or ids of the networks that jobs join. Blocks."""
+    networks = set()
+    for job in _list_jobs(store):
+        networks.add(job.request.HostConfig.NetworkMode)
+        networks.update(job.request.NetworkingConfig.EndpointsConfig or ())
+    return networks
+
+
 def _list_jobs(store: JobStore) -> list[JobDefinition]:
     jobs = [record.job for record in store.load()]
     return [JobDefinition(Name=job.name, Spec=job.spec) for job in jobs if job.spec]

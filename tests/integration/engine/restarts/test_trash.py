@@ -141,9 +141,11 @@ def test_run_rm_ends_after_its_anonymous_volume(engine):
 
 def test_prunes_spare_the_needs_of_a_job(engine):
     engine.docker("volume", "create", "archive")
-    flags = ["--schedule=@yearly", "-varchive:/archive"]
+    engine.docker("network", "create", "side")
+    flags = ["--schedule=@yearly", "--network=side", "-varchive:/archive"]
     engine.sampan("job", "create", *flags, "nightly", BUSYBOX, "true")
     engine.restart()
+    assert "side" not in engine.docker("network", "prune", "-f").stdout
     assert "archive" not in engine.docker("volume", "prune", "-af").stdout
     assert "untagged" not in engine.docker("system", "prune", "-af").stdout
     assert engine.call("GET", "/system/df")["Images"][0]["Containers"] == 1
