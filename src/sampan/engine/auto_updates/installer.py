@@ -259,8 +259,12 @@ class Installer(ContainerVerb, kw_only=True):
             return
         for dependant in self.read_project(updated).list_restarted_with(updated):
             is_older = dependant.state.started_ns < updated.state.started_ns
-            # The reconnector restarts those that share a network.
-            if not is_older or dependant.share or not self._find_running(dependant.id):
+            # The reconnector restarts those that share a network, or a namespace of `updated`.
+            is_following = dependant.share and (
+                parse_container_mode(dependant.host.NetworkMode)
+                or updated.name in dependant.share.owner_names
+            )
+            if not is_older or is_following or not self._find_running(dependant.id):
                 continue
             try:
                 await self.replacer.stopper.restart(dependant.id)
