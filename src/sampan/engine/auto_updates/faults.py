@@ -10,7 +10,7 @@ from sampan.engine.updates.readiness import UpdateCalledOff
 from sampan.engine.updates.replacer import AlreadyReplacing
 from sampan.engine.updates.undo import ReplaceFailed
 from sampan.errors import SampanError, Unavailable
-from sampan.registry.failures import ErrorAnswer
+from sampan.registry.failures import ErrorAnswer, Unreachable
 from sampan.store.image_rows import NoSuchImage
 from sampan.store.trees.members import NoSpace, is_full
 
@@ -30,7 +30,9 @@ def classify(error: SampanError) -> FaultKind:
             return FaultKind.OVERTAKEN
         case ReplaceFailed() | MigrationFailed() | UpdateCalledOff():
             return FaultKind.TOLD
-        case Unavailable() | NoSuchImage():  # a prune may come between a pull and the image's use
+        case Unavailable() | Unreachable():
+            return FaultKind.PASSING
+        case NoSuchImage():  # a prune may come between a pull and the image's use
             return FaultKind.PASSING
         case HoldOvertaken() | DataClaimed():  # a user's command has spoilt the snapshot
             return FaultKind.PASSING

@@ -15,6 +15,7 @@ from sampan.engine.auto_updates.updater import ImageUpdater, UpdateSettings
 from sampan.engine.containers.record import RunState
 from sampan.engine.updates.undo import DataReport, ReplaceFailed
 from sampan.errors import Conflict, Denied, Unavailable
+from sampan.registry.failures import Unreachable
 from sampan.store.metadata import Documents
 from sampan.store.trees.members import NoSpace
 from sampan.wire.containers import CreateRequest
@@ -203,6 +204,14 @@ async def test_a_passing_fault_is_tried_again_soon_and_told_only_if_it_lasts(
         monkeypatch.setattr(faults, "LASTING_S", 0)
         await check(updater)
         assert await list_details(updater) == ["429"]
+
+
+async def test_a_refused_connection_is_no_problem_at_once(start_updater, outside):
+    outside.refusal = Unreachable(method="GET", url="/v2/", reason="connection refused")
+    async with start_updater() as updater:
+        await check(updater)
+        assert "connection refused" in await read_status(updater)
+        assert await list_details(updater) == []
 
 
 async def test_an_outage_of_the_registry_is_timed_anew_after_a_good_answer(start_updater, outside):
