@@ -23,7 +23,7 @@ from sampan.errors import Internal, SampanError, Unavailable
 from sampan.lib.concurrency.workers import Workers
 from sampan.lib.log import fields
 from sampan.swarm import ca
-from sampan.swarm.control.cluster import Rotations
+from sampan.swarm.control.cluster import Rotations, merge_specs
 from sampan.swarm.control.nodes import ManagerState
 from sampan.swarm.leader import Crew, Routine
 from sampan.swarm.membership import defaults
@@ -65,6 +65,18 @@ PERIOD_S = 0.02
 
 def _add_autolock(spec: SwarmSpec) -> SwarmSpec:
     return replace(spec, EncryptionConfig=replace(spec.EncryptionConfig, AutoLockManagers=True))
+
+
+def merge_forced_settings(request: InitRequest, held: SwarmSpec) -> SwarmSpec:
+    """Lay a forced `init`'s settings over the swarm's. Its root and its lock stay."""
+    merged = merge_specs(request.Spec, held)
+    authority = replace(
+        held.CAConfig,
+        NodeCertExpiry=merged.CAConfig.NodeCertExpiry,
+        ExternalCAs=merged.CAConfig.ExternalCAs or held.CAConfig.ExternalCAs,
+    )
+    spec = replace(merged, CAConfig=authority, EncryptionConfig=held.EncryptionConfig)
+    return _add_autolock(spec) if request.AutoLockManagers else spec
 
 
 class SwarmNode:
@@ -136,9 +148,9 @@ class SwarmNode:
             await check_init(self._duties.external, force_new_cluster=request.ForceNewCluster)
             if self._identity is not None:
                 node_id = await self._force_new_cluster(where)
-                if request.AutoLockManagers:
-                    cluster = self.cluster()
-                    await self.update(_add_autolock(cluster.spec), cluster.version, Rotations())
+                cluster = self.cluster()
+                if (spec := merge_forced_settings(request, cluster.spec)) != cluster.spec:
+                    await self.update(spec, cluster.version, Rotations())
                 return node_id
             spec = _add_autolock(request.Spec) if request.AutoLockManagers else request.Spec
             spec, root = await fetch_external_root(spec, self._signer)
