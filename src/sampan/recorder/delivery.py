@@ -35,6 +35,7 @@ _LOOKS = {PROBLEM: "failure", RESOLVED: "success"}
 _APPRISE_BYTES = {"discord": 1700, "tgram": 3600, "pover": 1000, "ntfy": 3600, "ntfys": 3600}
 _APPRISE_STATUS = re.compile(r"error=(\d{3})\b")  # its exit status is 1 for every failure
 _UNKNOWN_MAILBOX = re.compile(r"\(55\d, b.5\.1\.1\b")  # RFC 3463, as smtplib prints it
+_JOINED_BY_SEMICOLON = re.compile(r"@[\w.-]+;[^\s,]+@")
 _MAIL_WITH_PASSWORD = re.compile(r"(?i)mailtos?://(?:[^?@]*:[^?]*@|.*[?&]pass(?:word)?=)")
 _MAIL_ADDRESS = re.compile(r"(mailto:)?[^\s:/@]+@[^\s:/@]+")
 
@@ -115,6 +116,14 @@ async def check_receiver(receiver: AlertReceiver) -> None:
     )
 
 
+class _RecipientsDropped(InvalidArgument):
+    def __init__(self) -> None:
+        super().__init__(
+            "Apprise would send to only one of these recipients",
+            hint="add a URL for each recipient; in a password, write & as %26 and ; as %3B",
+        )
+
+
 def _check_recipients(url: str) -> None:
     """Raise InvalidArgument for a mail's recipient that Apprise would drop in silence."""
     if not url.lower().startswith("mailto"):
@@ -122,19 +131,24 @@ def _check_recipients(url: str) -> None:
     query = url.partition("?")[2].replace(";", "&")  # Apprise splits at both
     seen: set[str] = set()
     for key, recipients in parse_qsl(query, keep_blank_values=True):
-        is_stray_address = "@" in key
-        if key.lower() not in {"to", "cc", "bcc"} and not is_stray_address:
-            continue
-        if is_stray_address or key.lower() in seen or re.search(r"@[\w.-]+;[^\s,]+@", recipients):
-            raise InvalidArgument(
-                "Apprise would send to only one of these recipients",
-                hint="add a URL for each recipient; in a password, write & as %26 and ; as %3B",
-            )
-        seen.add(key.lower())
-        if "<" not in recipients:  # a name may have commas
-            for recipient in recipients.split(","):
-                if recipient.strip() and "@" not in recipient:
-                    raise InvalidArgument(f"{clean(recipient)} is no mail address")
+        if "@" in key:  # an address after a separator
+            raise _RecipientsDropped
+        header = key.lower()
+        if header in seen:
+            raise _RecipientsDropped
+        if header in {"to", "cc", "bcc"}:
+            seen.add(header)
+            _check_addresses(recipients)
+
+
+def _check_addresses(recipients: str) -> None:
+    if _JOINED_BY_SEMICOLON.search(recipients):
+        raise _RecipientsDropped
+    if "<" in recipients:  # a name may have commas
+        return
+    for recipient in recipients.split(","):
+        if recipient.strip() and "@" not in recipient:
+            raise InvalidArgument(f"{clean(recipient)} is no mail address")
 
 
 async def explain_risk(receiver: AlertReceiver) -> str:
