@@ -6,7 +6,6 @@ https://www.sqlite.org/howtocorrupt.html, sections 1.3 and 1.4.
 """
 
 import os
-from contextlib import suppress
 from pathlib import Path
 
 from sampan.backup.layers import list_files
@@ -36,16 +35,18 @@ def list_unmounted_logs(user: DataUser, index: BackupIndex) -> list[str]:
         log = f"{mount.Destination}-wal"
         if not user.pid or not mount.RW or is_within(log, mounted):
             continue
-        with suppress(OSError):  # no log, or the container has ended or hides its files
-            if _measure_in_container(user.pid, log):
-                path = os.path.realpath(Path(mount.Source, mount.Subpath))
-                if index.find_tree(path) and is_database(Path(path)):
-                    logs.append(log)
+        if _measure_in_container(user.pid, log):
+            path = os.path.realpath(Path(mount.Source, mount.Subpath))
+            if index.find_tree(path) and is_database(Path(path)):
+                logs.append(log)
     return logs
 
 
 def _measure_in_container(pid: int, path: str) -> int:
-    descriptor = open_beneath(Path(f"/proc/{pid}/root"), path, os.O_PATH)
+    try:
+        descriptor = open_beneath(Path(f"/proc/{pid}/root"), path, os.O_PATH)
+    except (FileNotFoundError, ProcessLookupError, PermissionError):
+        return 0  # there is no log, the container has ended, or its runtime hides its files
     try:
         return os.fstat(descriptor).st_size
     finally:

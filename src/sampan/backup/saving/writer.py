@@ -228,7 +228,10 @@ class BackupWriter:
             "wal_checkpoint(TRUNCATE)` in the container, then mount its whole folder"
         )
         for user in engine.users:
-            for log in list_unmounted_logs(user, self._index):
+            logs = []
+            with self._session.attempt(f"the search for SQLite's logs in {user.name}"):
+                logs = list_unmounted_logs(user, self._index)
+            for log in logs:
                 title = f"{log} of {user.name}"
                 if user.labels.get(BACKUP_DUMP):
                     send(warning=f"Warning: {title} isn't saved, so restore the dump. {reason}")
