@@ -33,6 +33,8 @@ NAMES = ("a", "b", "c[1]", os.fsdecode(b"caf\xe9"))
 def session(request, tmp_path, monkeypatch):
     monkeypatch.setenv("PATH", str(request.param))
     monkeypatch.setattr(reading, "_LARGE_BYTES", 200_000)
+    for module in (changes, reading):  # however full this machine's disk is
+        monkeypatch.setattr(module, "measure_spare", lambda _folder: 1 << 30)
     settings = BackupSettings(repository=str(make_repository(tmp_path)[0]), key=KEY)
     restic = Restic(settings, tmp_path / "cache", "engine")
     (tmp_path / "work").mkdir()

@@ -41,14 +41,18 @@ def start_gateway(engine):
     return ask
 
 
-def test_a_pause_does_not_wait_for_a_repository_behind_the_paused_container(engine, tmp_path):
-    with serving_repository(tmp_path / "repository", before_each=start_gateway(engine)) as port:
+def test_a_pause_does_not_wait_for_a_repository_behind_the_paused_container(tmp_path):
+    repository, *key = make_repository(tmp_path)
+    with (
+        engine_on_small_disk(size_mib=500) as engine,  # this machine's may be too full for a copy
+        serving_repository(repository, before_each=start_gateway(engine)) as port,
+    ):
         place = f"rest:http://127.0.0.1:{port}/"
-        done = engine.sampan("backup", "--to", place, "--max-pause", "20s", timeout=200)
+        done = engine.sampan("backup", "--to", place, *key, "--max-pause", "20s", timeout=200)
         assert "Paused container gateway" in done.stdout
         engine.sampan("restore", "queries:log", "--as", tmp_path / "log")
+        assert not (engine.home / "data/backup/work").exists()  # no copy stays
     assert "response:200" in (tmp_path / "log").read_text()
-    assert not (engine.home / "data/backup/work").exists()  # no copy stays
 
 
 def test_without_room_for_a_copy_the_files_are_read_in_the_pause_but_not_for_long(tmp_path):
