@@ -93,6 +93,11 @@ def restore_swarm(session: BackupSession, index: BackupIndex) -> None:
     )
 
 
+def _is_owed(container: ContainerDefinition) -> bool:
+    """Tell whether the container should run; one that removes itself may be gone unseen."""
+    return container.Running and not container.Request.HostConfig.AutoRemove
+
+
 class EngineRestorer:
     def __init__(self, session: BackupSession, index: BackupIndex, request: BackupRequest) -> None:
         self._session = session
@@ -115,6 +120,7 @@ class EngineRestorer:
         places = self._files.list_places() if self._request.replace else []
         with self._session.keeping(volume.Name for volume in self._wanted.Volumes):
             with self._files.be_alone(places):  # all at once: no project is replaced in part
+                send(owed=[one.Name for one in self._wanted.Containers if _is_owed(one)])
                 for group in groups:
                     steps.begin(f"Restoring the files of {group.name}")
                     self._files.restore_trees(group.trees)

@@ -105,8 +105,10 @@ def test_a_large_folder_waits_for_a_decision(engine, tmp_path):
     assert list_events(engine, since, type="backup")[-1]["Action"] == "restore-failed"
     assert list_states(engine) == {"player": "created", "other": "running"}
     assert ([path.name for path in conf.iterdir()], media.exists()) == (["ini"], False)
+    assert "it didn't start player;" in engine.sampan("status", check=False).stdout
     write_files(media, {"film": "from elsewhere"})
     engine.sampan("restore")
+    assert "has no container left to start" in engine.sampan("status", check=False).stdout
     assert list_states(engine)["player"] == "running"
     os.truncate(media / "film", 11 * 10**9)
     assert "./media" in refuse(engine.sampan, "backup", "--exclude", "media")

@@ -134,6 +134,7 @@ class BackupState(Struct, kw_only=True):
     emptied: dict[str, str] = {}
     dropped: dict[str, str] = {}
     is_recalled: bool = False
+    owed: dict[str, bool] = {}  # what a restore has yet to start, and whether it was created
 
     @property
     def knows_last_backup(self) -> bool:

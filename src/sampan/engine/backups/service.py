@@ -18,6 +18,7 @@ import msgspec
 
 from sampan.engine.backups.model import BESIDE_OTHERS, BackupRequest, JobKind, JobOutcome
 from sampan.engine.backups.results import BackupResults
+from sampan.engine.backups.unstarted import UnstartedContainers
 from sampan.engine.causes import BACKUP, caused_by
 from sampan.errors import Conflict
 from sampan.lib.concurrency.clock import LOOK_NS, correct_due, is_ahead
@@ -39,6 +40,7 @@ class BackupService:
 
     def __init__(self, results: BackupResults, address: Path) -> None:
         self._results, self._folder, self._address = results, results.folder, address
+        self._unstarted = UnstartedContainers(results)
         self._job = asyncio.Lock()
         self._wake = asyncio.Event()
         self._is_active = self._is_cleaning = False
@@ -80,6 +82,7 @@ class BackupService:
             self._address.chmod(0o600)
             listener.listen()
             self._is_active = True
+            self._results.events.watches.append(self._unstarted.watch)
             with caused_by(BACKUP, lasting=True):
                 await self._listen(listener)
             self._results.background.spawn(self._follow_schedule(), what="backup schedule")
@@ -107,6 +110,9 @@ class BackupService:
                     break
                 if line.startswith(b'{"log":'):
                     log.info(msgspec.json.decode(line, type=dict[str, str])["log"])
+                elif line.startswith(b'{"owed":'):
+                    message = msgspec.json.decode(line, type=dict[str, list[str]])
+                    await self._unstarted.expect(message["owed"])
                 else:
                     yield line
         finally:
@@ -129,6 +135,7 @@ class BackupService:
                     async for line in lines:
                         if line.startswith(b'{"outcome":'):
                             outcome = msgspec.json.decode(line, type=dict[str, JobOutcome])
+                            await self._unstarted.review()
                             await results.end_job(outcome["outcome"], is_asked=is_asked)
                             await self._plan()
                         yield line
