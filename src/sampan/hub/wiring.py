@@ -24,6 +24,7 @@ from sampan.hub.automation.addresses import parse_network
 from sampan.hub.config import HOUR_S, HubConfig
 from sampan.hub.db.engine import HubDatabase
 from sampan.hub.db.locks import JOBS, SweepLock, Turn, take_turns
+from sampan.hub.gc_settings import store_gc_settings
 from sampan.hub.keys import check_keys
 from sampan.hub.metrics import HubMetrics
 from sampan.hub.path_prefix import Later
@@ -116,6 +117,7 @@ class Hub:
         undo.callback(database.close)
         await workers.run(database.keep_spare)
         storage = await workers.run(open_storage, config)
+        store_gc_settings(config)
         self._collector = make_collector(config, database, storage)
         self._metrics = HubMetrics(database, config.root)
         self.application.middlewares.append(self._metrics.count)

@@ -6,6 +6,7 @@ import sys
 from sampan.hub.commands import accounts
 from sampan.hub.config import add_storage_flags, build, make_parser
 from sampan.hub.db.engine import HubDatabase
+from sampan.hub.gc_settings import read_gc_settings
 from sampan.hub.resources import make_collector, open_storage
 from sampan.hub.tidying import tidier
 from sampan.lib import log as logs
@@ -13,6 +14,7 @@ from sampan.lib import log as logs
 
 def make_gc_parser() -> argparse.ArgumentParser:
     found = make_parser("sampan hub gc", "Remove the manifests and blobs that no tag needs")
+    found.epilog = "A flag that isn't given has the value with which the hub last started."
     add_storage_flags(found)
     found.add_argument("--dry-run", action="store_true", help="only show what would be removed")
     found.set_defaults(action=_collect)
@@ -26,7 +28,8 @@ def entry(words: list[str]) -> int:
 
 def _collect(given: argparse.Namespace, database: HubDatabase) -> None:
     """Run one garbage collection, or only preview it, and print its counts."""
-    config = build(given)
+    flags = {name: value for name, value in vars(given).items() if value is not None}
+    config = build(argparse.Namespace(**read_gc_settings(given.root) | flags))
     logs.configure(config.log_level)
     collector = make_collector(config, database, open_storage(config))
     found = collector.preview() if given.dry_run else collector.collect()

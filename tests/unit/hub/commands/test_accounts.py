@@ -10,7 +10,8 @@ import pytest
 from sampan.cli.main import main
 from sampan.hub.commands.completion import list_flags
 from sampan.hub.config import make_hub_parser
-from unit.hub.running import CHEAP, PASSWORD
+from sampan.hub.db.schema import manifests
+from unit.hub.running import CHEAP, PASSWORD, RunningRegistry
 
 
 @pytest.fixture
@@ -96,6 +97,16 @@ def test_gc_says_that_it_leaves_retention_alone(hub, harbour):
         harbour.push("alice/ruled", tag, who="alice")
     hub("rules", "retention", "--newest=1", "alice/ruled", root=harbour.root)
     assert "tags that no rule keeps: 1; this command" in hub("gc", root=harbour.root)[2]
+
+
+def test_gc_keeps_what_the_hub_keeps_unless_told_otherwise(hub, tmp_path_factory):
+    root = tmp_path_factory.mktemp("hub")
+    with RunningRegistry(root, untagged_age_s=0) as running:
+        running.push_image("1", b"old layer")
+        running.push_image("1", b"new layer")
+        running.execute(manifests.update().values(touched_ns=1))
+    assert " 0 manifests" in hub("gc", root=root)[1]
+    assert " 1 manifests" in hub("gc", "--untagged-age=30d", root=root)[1]
 
 
 def test_gc_and_bad_command_lines(hub, harbour):

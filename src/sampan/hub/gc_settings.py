@@ -1,0 +1,36 @@
+"""Pass the hub's storage and lifetimes on to `sampan hub gc`, which must not delete by others."""
+
+import logging
+from pathlib import Path
+
+import msgspec
+
+from sampan.errors import DataLoss
+from sampan.hub.config import HubConfig
+from sampan.lib.atomicfile import write_atomic
+from sampan.lib.log import fields
+
+log = logging.getLogger(__name__)
+
+_FILE = "gc.json"
+_NAMES = ("storage", "s3_endpoint", "s3_region", "lease_s", "untagged_age_s", "upload_age_s")
+
+
+def store_gc_settings(config: HubConfig) -> None:
+    """Write the settings of a starting hub into its root."""
+    settings = {name: getattr(config, name) for name in _NAMES}
+    try:
+        write_atomic(config.root / _FILE, msgspec.json.encode(settings))
+    except OSError as error:  # a hub on a full disk must start, so that images can be removed
+        log.warning(fields("hub.gc_settings_not_stored", why=error))
+
+
+def read_gc_settings(root: Path) -> dict[str, str | int]:
+    """Return the settings with which the hub last started; none if an older release ran it."""
+    try:
+        return msgspec.json.decode((root / _FILE).read_bytes(), type=dict[str, str | int])
+    except FileNotFoundError:
+        return {}
+    except msgspec.DecodeError as error:
+        hint = "restart the hub, which writes it anew"
+        raise DataLoss(f"{root / _FILE} is damaged: {error}", hint=hint) from error
