@@ -10,7 +10,7 @@ import msgspec
 from sampan.engine.containers.kinds import choose_kind
 from sampan.errors import InvalidArgument
 from sampan.lib.go.goduration import parse_duration_ns
-from sampan.lib.labels import TRASH, read_labels
+from sampan.lib.labels import TRASH, read_labels, tidy_span
 from sampan.lib.units import NANOS, parse_size_bytes
 
 CONTAINER, VOLUME, NETWORK = "container", "volume", "network"
@@ -53,10 +53,11 @@ def parse_limits(setting: Mapping[str, str]) -> TrashLimits:
         raise InvalidArgument(f"trash has no setting {key}: it has keep and max")
     keep, most = setting.get("keep", "72h"), setting.get("max", "10%")
     try:
+        keep_ns = parse_duration_ns(tidy_span(keep))
         if most.endswith("%"):
-            limits = TrashLimits(parse_duration_ns(keep), max_share=float(most[:-1]) / 100)
+            limits = TrashLimits(keep_ns, max_share=float(most[:-1]) / 100)
         else:
-            limits = TrashLimits(parse_duration_ns(keep), max_bytes=parse_size_bytes(most))
+            limits = TrashLimits(keep_ns, max_bytes=parse_size_bytes(most))
     except ValueError:
         limits = None
     if limits is None or limits.keep_ns < 0 or not (0 < limits.max_share <= 1 or limits.max_bytes):

@@ -71,6 +71,7 @@ def test_only_a_clients_removals_of_lasting_objects_are_kept():
 def test_limits_have_defaults_and_units():
     assert rules.parse_limits({}) == TrashLimits(72 * 3600 * S, max_share=0.1)
     assert rules.parse_limits({"keep": "0", "max": "1k"}) == TrashLimits(0, max_bytes=1024)
+    assert rules.parse_limits({"keep": "3d"}) == rules.parse_limits({})
 
 
 @pytest.mark.parametrize("wrong", ["keep=3", "keep=-1h", "max=0", "max=101%", "max=nan%", "x=1"])
