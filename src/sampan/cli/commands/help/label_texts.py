@@ -92,7 +92,7 @@ REPLACEMENTS = {
     ),
 }
 SAFETY = {
-    "alerts": LabelText("false", "Raise no alerts for this container or service if false.", "true"),
+    "alerts": LabelText("false", "Raise no alerts for its crashes and outages if false.", "true"),
     "health-on-failure": LabelText(
         "restart", "Do this to the container when it becomes unhealthy.", "none"
     ),
