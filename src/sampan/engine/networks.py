@@ -14,6 +14,7 @@ from msgspec.structs import replace
 from sampan.engine.containers.create.names import check_length
 from sampan.engine.containers.record import Container
 from sampan.engine.containers.registry import ContainerRegistry
+from sampan.engine.containers.run.dependencies import is_reconnecting
 from sampan.engine.events import EventLog
 from sampan.engine.trash.rules import NETWORK
 from sampan.engine.trash.store import Trash, plan_entry
@@ -153,6 +154,7 @@ class LocalNetworks(Collaborator, kw_only=True):
         # These may be between two runs, and so without an endpoint.
         returning = [container for container in self.containers.list() if container.state.running]
         returning += self.containers.list_halves()
+        returning += filter(is_reconnecting, self.containers.list())
         needed = {identifier for one in returning for identifier in _list_network_ids(one)}
         return [
             network

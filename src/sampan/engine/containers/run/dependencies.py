@@ -36,6 +36,12 @@ def change_owner(host: HostSettings, heir: str) -> HostSettings:
     return replace(host, **changes)
 
 
+def is_reconnecting(container: Container) -> bool:
+    """Return whether the container is to start again in its owner's new namespace."""
+    share = container.share
+    return share is not None and share.reconnecting and not container.state.manually_stopped
+
+
 def list_owners(container: Container, find: Find) -> Iterator[Container]:
     """Yield the existing containers whose namespaces this one shares or that it links to."""
     host = container.host

@@ -77,7 +77,7 @@ class Reconnector(ContainerVerb, kw_only=True):
         if not (sharer.share and sharer.share.reconnecting and owner.state.pid):
             return
         is_busy = sharer.id in self.live.starts or self.stopper.restarts.is_held(sharer.id)
-        if is_busy or self.stopper.is_replaced(owner) or not _is_ready(owner):
+        if is_busy or self.stopper.is_outgoing(owner) or not _is_ready(owner):
             await asyncio.sleep(LOOK_AGAIN_S)
             self._due.add(sharer.id)
         elif not sharer.state.paused:
@@ -116,7 +116,7 @@ class Reconnector(ContainerVerb, kw_only=True):
         if state.manually_stopped or (sharer.auto_remove and sharer.config.AttachStdout):
             is_due = False  # a restart would take a foreground `run --rm` from its client
         elif state.pid and (is_due or is_heir or owner.state.started_ns > state.started_ns):
-            is_kept = is_due and self.stopper.is_replaced(owner)
+            is_kept = is_due and self.stopper.is_outgoing(owner)
             is_due = is_kept or not _have_same_namespace(sharer, owner)
         return replace(sharer, host=host, share=NetworkShare(tuple(names)[:NAMES_KEPT], is_due))
 

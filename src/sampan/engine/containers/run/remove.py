@@ -14,6 +14,7 @@ from msgspec.structs import replace
 from sampan.engine.containers import record
 from sampan.engine.containers.record import Container
 from sampan.engine.containers.registry import NoSuchContainer
+from sampan.engine.containers.run.dependencies import is_reconnecting
 from sampan.engine.containers.run.eraser import Eraser
 from sampan.engine.containers.run.run_resources import together
 from sampan.engine.containers.run.stop import Stopper
@@ -151,6 +152,7 @@ def _is_prunable(container: Container, filters: Filters, before_ns: int | None) 
     return (
         not container.state.running
         and not container.state.removing
+        and not is_reconnecting(container)
         and (before_ns is None or container.created_ns < before_ns)
         and filters.match_labels(container.labels)
         and filters.match_no_labels(container.labels)

@@ -17,8 +17,13 @@ from sampan.engine.causes import SHUTDOWN, caused_by
 from sampan.engine.containers import record
 from sampan.engine.containers.live import WaitOutcome
 from sampan.engine.containers.record import Container, NetworkShare
-from sampan.engine.containers.registry import PATIENCE_S
-from sampan.engine.containers.run.dependencies import group_to_stop, map_dependencies, name_owner
+from sampan.engine.containers.registry import PATIENCE_S, NoSuchContainer
+from sampan.engine.containers.run.dependencies import (
+    group_to_stop,
+    is_reconnecting,
+    map_dependencies,
+    name_owner,
+)
 from sampan.engine.containers.run.restart_policy import Restarts
 from sampan.engine.containers.run.start import ContainerStarter
 from sampan.engine.containers.verb import ContainerVerb
@@ -57,6 +62,7 @@ class Stopper(ContainerVerb, kw_only=True):
             raise NotModified(f"container {container.id} is already stopped")
         number = parse_signal(signal_name) if signal_name else choose_stop_signal(container)
         await self.registry.update(container.id, record.mark_stop_requested)
+        await self._interrupt_sharers(container)
         await self._end(container.id, number, self._choose_timeout_s(container, timeout_s))
         self._publish(container.id, "stop")
 
@@ -68,6 +74,7 @@ class Stopper(ContainerVerb, kw_only=True):
             raise CannotKill(text, f"container {container.id} is not running")
         if is_ending(container, number):
             await self.registry.update(container.id, record.mark_stop_requested)
+            await self._interrupt_sharers(container)
         if number == signal.SIGKILL:
             await self.end_by_force(container.id)
             return
@@ -95,6 +102,7 @@ class Stopper(ContainerVerb, kw_only=True):
         self.restarts.hold(container.id, starts_again=True)
         try:
             if container.state.running:
+                await self._interrupt_sharers(container)
                 await self._end(container.id, number, self._choose_timeout_s(container, timeout_s))
                 self._publish(container.id, "stop")
         finally:
@@ -158,8 +166,6 @@ class Stopper(ContainerVerb, kw_only=True):
         container = self.registry.find(identifier)
         if container is not None and container.state.restarting:
             await self._call_off(identifier)
-        if container is not None and timeout_s is not None and self.is_replaced(container):
-            await self._interrupt_sharers(container)
         container = self.registry.find(identifier)
         if container is None or not container.state.pid:
             return
@@ -183,20 +189,27 @@ class Stopper(ContainerVerb, kw_only=True):
         finally:
             ended.cancel()
 
-    def is_replaced(self, container: Container) -> bool:
-        """Return whether the container is hidden by an update, or has to stop for a successor."""
-        return bool(container.succession or self.registry.find_stand_in(container.id))
+    def is_outgoing(self, container: Container) -> bool:
+        """Return whether an update, its undo or a reconnection is to end the container's run."""
+        if container.succession or is_reconnecting(container):
+            return True
+        roles = {half.part.role for half in self.registry.list_counterparts(container.id)}
+        is_stop_unfinished = record.UNDONE in roles and container.state.manually_stopped
+        return record.AFTER in roles or is_stop_unfinished
 
     async def _interrupt_sharers(self, owner: Container) -> None:
-        """Stop the containers in the owner's PID namespace, which the kernel would kill with it.
+        """Stop the containers in an outgoing owner's PID namespace, before the kernel kills them.
 
         The reconnector starts them again after the update.
         """
+        if not self.is_outgoing(owner):
+            return
         for sharer in self.registry.list():
             is_inside = sharer.host.PidMode == f"container:{owner.id}"
             is_follower = name_owner(sharer.host) == owner.id and not sharer.auto_remove
-            if is_inside and is_follower and sharer.state.pid and self.registry.find(sharer.id):
-                await self.interrupt(await self.registry.update(sharer.id, _mark_reconnecting))
+            if is_inside and is_follower and sharer.state.pid:
+                with suppress(NoSuchContainer):  # the owner must stop all the same
+                    await self.interrupt(await self.registry.update(sharer.id, _mark_reconnecting))
 
     async def _call_off(self, identifier: ContainerId) -> None:
         """Cancel the pending restart of a container that is between two runs."""

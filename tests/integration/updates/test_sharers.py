@@ -1,0 +1,95 @@
+"""Containers in the PID namespace of an updated one are stopped before it, and come back."""
+
+import json
+import socket
+from pathlib import Path
+
+import pytest
+
+from integration.harness import eventually
+from integration.points.holds import running_with_points
+from integration.updates.test_races import CONFIG, send
+from sampan.lib.concurrency.points import StoppingPoint
+
+REPLACE = "/sampan/containers/app/replace"
+STOP_FIRST = CONFIG["Labels"] | {"org.sampan.update.order": "stop-first"}
+
+
+@pytest.fixture(scope="module")
+def holding():
+    with running_with_points() as running:
+        yield running
+
+
+@pytest.fixture
+def engine(holding):
+    engine, _ = holding
+    yield engine
+    engine.remove_containers()
+
+
+def run(engine, name, **config):
+    engine.call("POST", f"/containers/create?name={name}", CONFIG | config)
+    engine.call("POST", f"/containers/{name}/start")
+
+
+def await_log(engine, name, word):
+    eventually(lambda: word in engine.request("GET", f"/containers/{name}/logs?stdout=1")[1])
+
+
+def await_return(engine, sharer):
+    def read(name):
+        pid = engine.wait_for(name, "running")["Pid"]
+        return Path(f"/proc/{pid}/ns/pid").readlink()
+
+    assert read(sharer) == read("app")
+
+
+def test_a_chain_returns_after_an_undo_of_an_owner_without_a_stop_timeout(engine):
+    run(engine, "app", StopTimeout=-1)
+    run(engine, "side", HostConfig={"PidMode": "container:app"})
+    run(engine, "last", HostConfig={"PidMode": "container:side"})
+    broken = CONFIG | {"Labels": STOP_FIRST, "Cmd": ["missing"]}
+    assert b"was undone" in engine.request("POST", REPLACE, {"Config": broken})[1]
+    await_return(engine, "last")
+
+
+def test_a_sharer_returns_after_a_drain_with_an_open_connection(engine):
+    serves = ["sh", "-c", "httpd; echo ready; exec sleep 600"]
+    run(engine, "app", Cmd=serves)
+    run(engine, "side", HostConfig={"PidMode": "container:app"})
+    await_log(engine, "app", b"ready")
+    labels = CONFIG["Labels"] | {"org.sampan.update.drain": "20s"}
+    address = engine.inspect("app")["NetworkSettings"]["Networks"]["bridge"]["IPAddress"]
+    with socket.create_connection((address, 80)):
+        engine.request("POST", REPLACE, {"Config": CONFIG | {"Cmd": serves, "Labels": labels}})
+    await_return(engine, "side")
+
+
+def test_prunes_spare_a_sharer_that_waits_for_its_owner(engine, holding):
+    engine.call("POST", "/networks/create", {"Name": "own"})
+    run(engine, "app")
+    run(engine, "side", HostConfig={"PidMode": "container:app", "NetworkMode": "own"})
+    body = json.dumps({"Config": CONFIG | {"Labels": STOP_FIRST}})
+    with holding[1].hold(StoppingPoint.STOPPED) as hold, send(engine, REPLACE, body):
+        eventually(hold.is_reached)
+        assert not engine.call("POST", "/containers/prune")["ContainersDeleted"]
+        assert not engine.call("POST", "/networks/prune")["NetworksDeleted"]
+    await_return(engine, "side")
+
+
+def test_sharers_return_if_the_daemon_is_killed_while_it_stops_them(engine):
+    script = "trap 'echo term; trap exit TERM' TERM; echo ready; while :; do sleep 9 & wait; done"
+    inside = {"PidMode": "container:app"}
+    run(engine, "app")
+    run(engine, "older", HostConfig=inside)
+    run(engine, "slow", HostConfig=inside, Cmd=["sh", "-c", script], StopSignal="TERM")
+    run(engine, "newer", HostConfig=inside)
+    await_log(engine, "slow", b"ready")
+    former = engine.read_state("app")["Pid"]
+    with send(engine, REPLACE, json.dumps({"Config": CONFIG | {"Labels": STOP_FIRST}})):
+        await_log(engine, "slow", b"term")
+        engine.restart()
+    engine.wait_for("app", lambda state: state["Pid"] not in {0, former})
+    for name in ("older", "slow", "newer"):
+        await_return(engine, name)
