@@ -286,3 +286,15 @@ def test_a_rollback_names_the_guard_that_it_takes_back(engine, tmp_path):
         engine.sampan(*words, "up", "-d")
     planned = engine.sampan(*words, "--dry-run", "rollback", check=False)
     assert "p-proxy-1 loses a guard: its socket" in planned.stderr
+
+
+def test_an_owner_and_the_sharer_of_its_processes_are_one_change(engine, registry, tmp_path):
+    labels = {"org.sampan.update": "digest", "org.sampan.update.monitor": "0s"}
+    app = {"image": registry.release("pair:latest", "one"), "command": "sh /main", "labels": labels}
+    app |= {"stop_signal": "KILL", "network_mode": "none"}
+    words = write_project(tmp_path, {"app": app, "side": app | {"pid": "service:app"}})
+    engine.sampan(*words, "up", "-d")
+    former = engine.inspect("p-side-1")["Image"]
+    registry.release("pair:latest", "two")
+    eventually(lambda: engine.inspect("p-side-1")["Image"] != former)
+    assert "app, side" in engine.sampan(*words, "history").stdout

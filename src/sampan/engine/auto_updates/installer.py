@@ -21,6 +21,7 @@ from sampan.engine.auto_updates.unfinished import UnfinishedReleases
 from sampan.engine.auto_updates.watched import Watched
 from sampan.engine.containers.create.validate import parse_container_mode
 from sampan.engine.containers.record import Container
+from sampan.engine.containers.run.dependencies import is_reconnecting, name_owner
 from sampan.engine.containers.verb import ContainerVerb
 from sampan.engine.definitions.containers import ContainerDefinitions
 from sampan.engine.definitions.model import ContainerDefinition
@@ -166,13 +167,12 @@ class Installer(ContainerVerb, kw_only=True):
         return None
 
     def _is_connected(self, identifier: str) -> bool:
-        """Return whether a container has a network of its own, or has joined its owner's."""
+        """Return whether a container has namespaces of its own, or has joined its owner's."""
         container = self.registry.get(identifier)
-        owner = parse_container_mode(container.host.NetworkMode)
+        owner = name_owner(container.host)
         if not owner:
             return True
-        is_reconnecting = container.share is not None and container.share.reconnecting
-        return self.registry.find(owner) is not None and not is_reconnecting
+        return self.registry.find(owner) is not None and not is_reconnecting(container)
 
     async def _keep_volumes(self, former: ContainerDefinition, release: Release) -> CreateRequest:
         """Return a container's request, with the volumes that only its old image declares."""
