@@ -35,8 +35,11 @@ class JobStore(Struct, frozen=True):
     documents: Documents
 
     def load(self) -> list[JobRecord]:
-        keys = self.documents.identifiers("job/")
-        return [decode(JobRecord, self.documents.get(key)) for key in keys]
+        records = []
+        for key in self.documents.identifiers("job/"):
+            with suppress(NotFound):  # removed meanwhile
+                records.append(decode(JobRecord, self.documents.get(key)))
+        return records
 
     def list_images(self) -> list[str]:
         """Return the names of the images that the jobs run or mount."""
