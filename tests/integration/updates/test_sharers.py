@@ -6,7 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from integration.harness import eventually
+from integration.engine.scenes import write_project
+from integration.harness import BUSYBOX, eventually
 from integration.points.holds import running_with_points
 from integration.updates.test_races import CONFIG, send
 from sampan.lib.concurrency.points import StoppingPoint
@@ -37,12 +38,12 @@ def await_log(engine, name, word):
     eventually(lambda: word in engine.request("GET", f"/containers/{name}/logs?stdout=1")[1])
 
 
-def await_return(engine, sharer):
+def await_return(engine, sharer, owner="app"):
     def read(name):
         pid = engine.wait_for(name, "running")["Pid"]
         return Path(f"/proc/{pid}/ns/pid").readlink()
 
-    assert read(sharer) == read("app")
+    assert read(sharer) == read(owner)
 
 
 def test_a_chain_returns_after_an_undo_of_an_owner_without_a_stop_timeout(engine):
@@ -93,3 +94,12 @@ def test_sharers_return_if_the_daemon_is_killed_while_it_stops_them(engine):
     engine.wait_for("app", lambda state: state["Pid"] not in {0, former})
     for name in ("older", "slow", "newer"):
         await_return(engine, name)
+
+
+def test_up_stops_a_sharer_before_it_recreates_the_owner(engine, tmp_path):
+    app = {"image": BUSYBOX, "command": "sleep 600", "stop_signal": "KILL", "network_mode": "none"}
+    words = write_project(tmp_path, {"app": app, "side": app | {"pid": "service:app"}})
+    engine.sampan(*words, "up", "-d")
+    said = engine.sampan(*words, "up", "-d", "--force-recreate").stderr
+    assert "p-side-1  Stopped" in said.partition("p-app-1  Recreated")[0]
+    await_return(engine, "p-side-1", "p-app-1")

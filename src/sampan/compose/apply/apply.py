@@ -27,7 +27,7 @@ from sampan.compose.model.model import ComposeService, Project
 from sampan.compose.model.updates import is_rolled, read_snapshot
 from sampan.compose.plan.actions import ActionKind, PlanAction, ProjectPlan
 from sampan.compose.plan.observe import ObservedContainer, ObservedProject
-from sampan.errors import SampanError
+from sampan.errors import NotFound, SampanError
 from sampan.lib.records import LightRecord
 
 STARTING = frozenset({ActionKind.START, ActionKind.REPLACE, ActionKind.RESTART})
@@ -268,6 +268,7 @@ class Apply:
         with report_step(self._progress, name_container(action.name), "Recreate", "Recreated"):
             new = self._create(action, f"{old.id[:12]}_{action.name}", replaced=old)
             try:
+                self._stop_sharers(old)
                 stop(self._api, old, hooks, self._options.stop_timeout_s)
                 self._api.remove_container(old.id)
             except SampanError:
@@ -278,6 +279,16 @@ class Apply:
             self.containers.drop(old.id)
             self._api.rename_container(new, action.name)
             self.containers.put(action.key, new, action.name)
+
+    def _stop_sharers(self, owner: ObservedContainer) -> None:
+        """Stop outdated containers in the owner's PID namespace, before the kernel kills them."""
+        for sharer in self._observed.containers:
+            service = self._project.services.get(sharer.service)
+            is_inside = service and service.pid == f"service:{owner.service}"
+            if is_inside and sharer.running and sharer.id in self._replaced - self._stopped:
+                self._stop_sharers(sharer)
+                with suppress(NotFound):  # a surplus replica is removed at the same time
+                    self._stop(sharer)
 
     def replace_container(self, action: PlanAction) -> None:
         """Have the engine put a new container in the place of a running one.
