@@ -1,12 +1,17 @@
 """Membership after a kill at any moment, and after the loss of the store, without containers."""
 
 import shutil
+import socket
+
+import pytest
 
 from integration.swarm.membership import write
+from sampan.errors import Internal
 from sampan.lib.concurrency.workers import Workers
 from sampan.swarm.etcd.backups import Backups
 from sampan.swarm.membership.files import NodeFiles
 from sampan.swarm.model import Node
+from sampan.wire.swarm_views import InitRequest
 from simulation.virtual import until
 
 
@@ -65,3 +70,9 @@ async def test_a_lost_store_is_restored_from_its_backup(nodes):
     assert again.store().tables.count(Node) == 2
     await write(again)
     await until(lambda: [one.leads for one in again.manager_states().values()] == [True])
+    with socket.create_server(("127.0.0.1", 0)) as busy:
+        address = f"127.0.0.1:{busy.getsockname()[1]}"
+        request = InitRequest(ListenAddr=address, AdvertiseAddr=address, ForceNewCluster=True)
+        with pytest.raises(Internal, match="bind"):
+            await again.init(request)
+        await until(lambda: again.is_ready)

@@ -350,8 +350,18 @@ class SwarmNode:
             self.store()  # says why not
             raise NotManager
         await self._crew.stop()
-        await identity.save(records.make_lone_manager(identity.state, where))
-        await self._run(records.open_listener(where), force_new_cluster=True)
+        try:
+            listener = records.open_listener(where)
+        except Internal:
+            self._member = MemberRole(identity, self._duties, self._workers)
+            self._crew.start([self._member])  # at its former address
+            raise
+        try:
+            await identity.save(records.make_lone_manager(identity.state, where))
+        except BaseException:
+            listener.close()
+            raise
+        await self._run(listener, force_new_cluster=True)
         return identity.state.node_id
 
     async def _run(self, listener: socket | None, *, force_new_cluster: bool = False) -> None:
