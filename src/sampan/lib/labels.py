@@ -235,6 +235,25 @@ def _check_login(key: str, text: str, place: str) -> None:
         raise InvalidArgument(f"label {key} is invalid: use {LOGIN_FORM}")
 
 
+def check_label_file(path: str, lines: Iterable[str], labels: Mapping[str, str]) -> None:
+    """Raise InvalidArgument for a line with half of a guard that the container's `labels` lack.
+
+    Docker's grammars drop a name without a value, so the engine can't refuse it.
+    """
+    present = read_labels(labels)
+    for number, line in enumerate(map(str.strip, lines), 1):
+        if line.startswith("#") or "=" in line:
+            continue
+        is_login = _tidy_value(KNOWN[DOMAIN_LOGIN], line) is not None
+        guard = DOMAIN_LOGIN if is_login else find_guard(line)
+        if guard == DOMAIN_LOGIN and DOMAIN not in present:
+            continue
+        if guard and guard not in present:
+            raise InvalidArgument(
+                f"label file {path}: line {number} guards nothing: write {guard}=... on one line"
+            )
+
+
 def list_near_guards(labels: Mapping[str, str] | None) -> list[str]:
     """Return the keys that are meant to restrict a socket, but aren't the label."""
     return [key for key in labels or () if fold(key) != SOCKET and find_guard(key) == SOCKET]

@@ -16,13 +16,20 @@ def read_lines(path: str) -> list[str]:
 
     A bare NAME takes our own value, and is dropped if we have none. Raises InvalidArgument.
     """
+    return _parse_lines(path, _read_file(path))
+
+
+def _read_file(path: str) -> list[str]:
     try:
         with open(path, "rb") as file:
-            lines = decode_text(file.read()).splitlines()
+            return decode_text(file.read()).splitlines()
     except OSError as error:
         raise InvalidArgument(f"open {path}: {reason(error)}") from error
     except NotText as error:
         raise InvalidArgument(f"invalid env file ({path}): {error}") from error
+
+
+def _parse_lines(path: str, lines: list[str]) -> list[str]:
     found: list[str] = []
     for line in lines:
         text = line.lstrip(_BLANK)
@@ -49,5 +56,12 @@ def read_environment(files: list[str], given: list[str]) -> list[str]:
 
 def read_labels(files: list[str], given: list[str]) -> dict[str, str]:
     """Merge the `key=value` lines of label files with the `given` labels, which win."""
-    pairs = (line.partition("=") for line in read_environment(files, given))
-    return dict(sorted((name, value) for name, _, value in pairs))
+    contents = [(path, _read_file(path)) for path in files]
+    entries = [entry for path, lines in contents for entry in _parse_lines(path, lines)]
+    pairs = (entry.partition("=") for entry in entries + given)
+    labels = {name: value for name, _, value in pairs}
+    for path, lines in contents:
+        from sampan.lib.labels import check_label_file  # few commands need it
+
+        check_label_file(path, lines, labels)
+    return dict(sorted(labels.items()))

@@ -13,7 +13,7 @@ from sampan.compose.load.text import read_variables_text
 from sampan.compose.model.attributes import EnvFile
 from sampan.compose.model.model import ComposeService
 from sampan.errors import InvalidArgument
-from sampan.lib.labels import DOMAIN, DOMAIN_LOGIN, read_labels
+from sampan.lib.labels import DOMAIN, DOMAIN_LOGIN, check_label_file, read_labels
 from sampan.lib.records import replace
 
 
@@ -81,15 +81,19 @@ def _read_env_file(file: EnvFile, found: dict[str, str], lookup: Lookup, warn: R
 def resolve_labels(service: ComposeService, *, discard: bool) -> ComposeService:
     """Return the service with its label files merged in; its own `labels` win."""
     found: dict[str, str] = {}
+    texts: dict[str, str] = {}
     for file in service.label_file:
         path = Path(file)
         if not path.exists():
             key = ("services", service.name, "label_file")
             raise BadKey(key, _format_missing("label", file), whole=True)
         values: dict[str, str] = {}
-        dotenv.read(_read_text(path), file, values, dotenv.chain_lookup(found))
+        texts[file] = _read_text(path)
+        dotenv.read(texts[file], file, values, dotenv.chain_lookup(found))
         found.update(values)
     found.update(service.labels)
+    for file, text in texts.items():
+        check_label_file(file, text.splitlines(), found)
     files = () if discard else service.label_file
     return replace(service, labels=found, label_file=files)
 

@@ -149,3 +149,14 @@ def test_seccomp_profiles_travel_with_the_request(write):
 def test_proxies_fill_what_is_not_set():
     made = body("-e HTTP_PROXY=mine", HTTP_PROXY="x", NO_PROXY="y")
     assert made["Env"] == ["HTTP_PROXY=mine", "NO_PROXY=y"]
+
+
+def test_half_a_login_in_a_label_file_is_refused(write):
+    write("labels", "org.sampan.domain=example.com\norg.sampan.domain.login\n")
+    with pytest.raises(InvalidArgument, match="line 2 guards nothing"):
+        body("--label-file labels")
+
+
+def test_the_last_value_of_a_label_wins(write):
+    write("labels", "a=write\n")
+    assert body("--label-file labels -l a=read -l b=2 -l b=1")["Labels"] == {"a": "read", "b": "1"}
