@@ -160,3 +160,25 @@ def test_a_failed_update_and_a_rollback_name_the_job_that_keeps_the_new_image(pr
     assert warning not in project.run("-p", "proj", "rollback").stderr
     project.run("-p", "proj", "down")
     project.engine.sampan("rmi", "proj-app")
+
+
+def test_a_job_that_is_built_like_a_service_is_named_when_it_keeps_the_new_version(project):
+    warning = "sampan job pause proj.yearly"
+    project.write("""
+x-sampan: {update: {order: rolling, monitor: 0s}}
+services:
+  web:
+    build: &build {dockerfile_inline: "FROM busybox\\nENV RELEASE=$RELEASE"}
+    command: $RUN 300
+    stop_signal: KILL
+jobs:
+  yearly: {build: *build, triggers: {schedule: ["0 0 1 1 *"]}}
+""")
+    project.run("up", "-d", RUN="sleep", RELEASE="1")
+    failed = project.run("up", "-d", "--build", status=1, RUN="missing", RELEASE="2")
+    assert warning in failed.stderr
+    project.run("up", "-d", RUN="sleep", RELEASE="2")
+    assert warning in project.run("-p", "proj", "rollback").stderr
+    assert warning not in project.run("-p", "proj", "rollback").stderr
+    project.run("-p", "proj", "down")
+    project.engine.sampan("rmi", "proj-web", "proj-yearly")

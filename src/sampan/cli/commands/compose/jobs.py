@@ -68,19 +68,28 @@ class ProjectJobs:
                     )
 
     def _is_other_version(self, reference: str, withdrawn: Collection[str]) -> bool:
-        """Return whether an image was withdrawn, or a service runs another under its name."""
+        """Return whether an image was withdrawn, or a service names it and runs another."""
         api = self._context.api
-        image = api.find_image(reference)
-        if image is None:
+        content = self._find_content(reference)
+        if content is None:
             return False
         running = list_containers(api, self._project, all_states=False)
         replicas = [container for container in running if not container.is_job_run]
-        others = [replica for replica in replicas if replica.image != image["Id"]]
-        if image["Id"] in withdrawn and others == replicas:
+        others = [replica for replica in replicas if self._find_content(replica.image) != content]
+        if others == replicas and content in map(self._find_content, withdrawn):
             return True
-        return any(
-            api.inspect_container(replica.id)["Config"]["Image"] == reference for replica in others
-        )
+        names = {api.inspect_container(replica.id)["Config"]["Image"] for replica in others}
+        return content in map(self._find_content, names)
+
+    def _find_content(self, reference: str) -> tuple[object, object] | None:
+        """Return an image's layers and settings, without its labels.
+
+        Ids can't be compared: the same `build` gives each service and job its own label.
+        """
+        image = self._context.api.find_image(reference)
+        if image is None:
+            return None
+        return image["RootFS"], {**image["Config"], "Labels": None}
 
     def schedule(
         self,
