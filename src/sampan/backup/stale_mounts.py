@@ -6,7 +6,6 @@ then goes on using files that neither a backup nor a restore reaches by the path
 
 import os
 import re
-import stat
 from collections.abc import Iterator
 from contextlib import ExitStack, suppress
 from pathlib import Path
@@ -21,16 +20,17 @@ from sampan.linux.mounts import list_mounts_below
 
 class StaleMount(Struct, frozen=True):
     """A container that sees something else than the host has at `path`. It `holds_data` if it can
-    write to a folder there: a single file is usually a setting that an editor has replaced.
+    write to a folder there, or has written to a file that the host had replaced.
     """
 
     container: str
     path: str
     holds_data: bool
+    is_folder: bool = True
 
     @property
     def reason(self) -> str:
-        kind = "folder" if self.holds_data else "file or folder"
+        kind = "folder" if self.is_folder else "file"
         return f"{self.container} uses another {kind} than the one now at {self.path}"
 
 
@@ -62,7 +62,9 @@ def _compare(user: DataUser, mount: ResolvedMount, path: str) -> Iterator[StaleM
         if _read_mount_id(seen) == _read_mount_id(root):  # the process has changed its root
             return
         if not seen.samefile(path):
-            yield StaleMount(user.name, path, mount.RW and stat.S_ISDIR(seen.stat().st_mode))
+            is_folder = seen.is_dir()
+            holds_data = mount.RW and (is_folder or _has_later_writes(user, seen, Path(path)))
+            yield StaleMount(user.name, path, holds_data, is_folder)
             return
         others = [other.Destination for other in user.mounts if other != mount]
         inner = [other for other in others if is_within(other, [mount.Destination])]
@@ -73,6 +75,11 @@ def _compare(user: DataUser, mount: ResolvedMount, path: str) -> Iterator[StaleM
                     covered = hold(open_beneath(seen, end, os.O_PATH | os.O_DIRECTORY))
                     if not covered.samefile(disk) and any(covered.iterdir()):
                         yield StaleMount(user.name, disk, mount.RW)
+
+
+def _has_later_writes(user: DataUser, seen: Path, on_host: Path) -> bool:
+    """Return whether the user's file was written in this run, after the host's last changed."""
+    return seen.stat().st_mtime_ns > max(user.started_ns, on_host.stat().st_ctime_ns)
 
 
 def _read_mount_id(held: Path) -> list[str]:

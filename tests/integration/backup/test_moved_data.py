@@ -14,15 +14,20 @@ pytestmark = pytest.mark.timeout(600)
 def test_a_container_that_has_another_folder_than_its_path_is_noticed(engine, tmp_path):
     data = tmp_path / "data"
     media = tmp_path / "media"
-    write_files(tmp_path, {"data/rows": "rows", "media/disk/early": "x", "ini": "old"})
-    engine.start_idle("pg", f"-v{data}:/d", f"-v{media}:/m", f"-v{tmp_path}/ini:/ini")
-    (tmp_path / "ini").unlink()  # as an editor saves it, which is no lack
-    (tmp_path / "ini").write_text("new")
+    write_files(tmp_path, {"data/rows": "rows", "media/disk/early": "x", "ini": "old", "db": "old"})
+    files = f"-v{tmp_path}/ini:/ini", f"-v{tmp_path}/db:/db"
+    engine.start_idle("pg", f"-v{data}:/d", f"-v{media}:/m", *files)
+    for name in ("ini", "db"):
+        (tmp_path / name).unlink()  # as an editor saves it, which alone is no lack
+        (tmp_path / name).write_text("new")
+    engine.docker("exec", "pg", "sh", "-c", "sleep 0.02; echo row >>/db")
     shutil.copytree(data.rename(tmp_path / "data.bak"), data)
     with mounted_disk(media / "disk"):
         said = refuse(engine.sampan, "backup")
     for path in (data, media / "disk"):
         assert f"pg uses another folder than the one now at {path}:" in said
+    assert f"pg uses another file than the one now at {tmp_path}/db:" in said
+    assert f"{tmp_path}/ini" not in said
     engine.docker("restart", "-t0", "pg")
     engine.sampan("backup")
     shutil.rmtree(data)

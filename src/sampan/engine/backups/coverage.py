@@ -172,6 +172,7 @@ def _describe_user(container: Container) -> DataUser:
         is_passing=container.auto_remove or container.kind is JOB_RUN,
         is_running=container.state.running,
         pid=container.state.pid,
+        started_ns=container.state.started_ns,
         has_long_ended=container.state.status == "exited"
         and container.state.finished_ns + _DAY_NS < now_ns(),
         has_idle_dump=bool(has_dump) and BACKUP_DUMP not in container.own_labels,

@@ -66,6 +66,7 @@ class DataUser(Struct, frozen=True):
     written: list[str] = []
     read: list[str] = []
     pid: int = 0
+    started_ns: int = 0
 
     def writes_to(self, path: str) -> bool:
         """Return whether a writable mount of the user overlaps a resolved path."""
