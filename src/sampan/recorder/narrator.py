@@ -11,7 +11,7 @@ from contextlib import suppress
 from msgspec import Struct
 
 from sampan.engine.causes import HEALTH_CHECK, RESTART_POLICY, SHUTDOWN
-from sampan.engine.containers.kinds import JOB_RUN, TASK
+from sampan.engine.containers.kinds import JOB_RUN, TASK, TRIAL
 from sampan.engine.containers.record import HEALTH_UNHEALTHY, RETIRED, Container
 from sampan.engine.events import EngineEvent, EventNote, RunEnd
 from sampan.lib.ids import short
@@ -174,7 +174,7 @@ class Narrator:
         if action == "create":
             new = read_version(container)
             old = self._swap_image(subject, new)
-            if old and old.id != new.id:
+            if old and old.id != new.id and container.kind is not TRIAL:
                 return facts.UPDATED, "was updated", f" {name_change(old, new)}{by}"
             return facts.CREATED, "was created", f" from {new.name}{by}"
         if action == "rename" and not given["oldName"].endswith(f"_{container.name}"):
