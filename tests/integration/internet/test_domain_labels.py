@@ -61,6 +61,25 @@ def test_an_update_whose_domain_leads_to_a_wrong_port_is_undone(server):
     server.await_page(NAME, "1")
 
 
+def test_a_sharer_must_go_on_serving_the_domain_of_its_owner(server):
+    def describe_listener(port, **more):
+        command = ["sh", "-c", f"echo up >/index.html; exec httpd -f -p {port}"]
+        return {"image": BUSYBOX, "command": command, "stop_signal": "KILL", **more}
+
+    def update_app(port):
+        update = {"order": "rolling", "monitor": "200ms", "timeout": "1s"}
+        app = describe_listener(
+            port, network_mode="service:vpn", **{"x-sampan": {"update": update}}
+        )
+        vpn = describe_listener(9000, labels={"org.sampan.domain": f"{NAME}:80"})
+        project = write_project(server, {"vpn": vpn, "app": app})
+        return server.sampan(*project, "up", "-d", check=False)
+
+    assert update_app(80).returncode == 0
+    server.await_page(NAME, "up")
+    assert "doesn't listen on port 80" in update_app(81).stderr
+
+
 def test_paths_and_redirects(either):
     deploy(
         either,

@@ -159,7 +159,7 @@ class Succession(Struct, frozen=True):
     ports that the old container `listened` on once it only has to get ready, and when it is undone
     the `outcomes` for its data. `called_off` means that a user has stopped the service.
     `is_prepared` means that a hook has run with the data before the update. `shared_ports` are
-    those of the containers that use the old one's network, and follow only after the update.
+    those of the other containers in the old one's network, which the successor needn't serve.
     """
 
     role: str

@@ -7,6 +7,7 @@ on this machine, and nothing secret is sent.
 import asyncio
 import socket
 import ssl
+from collections.abc import Collection
 from contextlib import suppress
 from pathlib import Path
 from urllib.parse import quote
@@ -130,14 +131,14 @@ async def ask_container(
     return await _ask(connection, target, route.name, path, limit_s, is_https=route.is_https)
 
 
-async def find_check_failure(container: Container, workers: Workers) -> str:
+async def find_check_failure(
+    container: Container, excused: Collection[int], workers: Workers
+) -> str:
     """Return how the path that a running container's label names fails; "" if it has none or
-    answers well. With several domains, the first is asked. A successor isn't asked on the port
-    of a container that has yet to join its network.
+    answers well. With several domains, the first is asked. No `excused` port is asked.
     """
     routes = [route for route in list_checked_routes(container) if route.check]
-    shared_ports = container.succession.shared_ports if container.succession else ()
-    if not routes or routes[0].port in shared_ports:
+    if not routes or routes[0].port in excused:
         return ""
     answer = await ask_container(container, routes[0], routes[0].check, ANSWER_S, workers)
     if answer.passes_check:

@@ -6,10 +6,10 @@ from collections.abc import Callable, Collection, Iterator
 from contextlib import suppress
 from pathlib import Path
 
-from sampan.engine.containers.create.validate import parse_container_mode
 from sampan.engine.containers.features import Features, list_all_requests
 from sampan.engine.containers.record import HEALTH_HEALTHY, UNSTARTED, Container
 from sampan.engine.containers.registry import ContainerRegistry
+from sampan.engine.containers.run.dependencies import find_network_owner
 from sampan.engine.containers.run.health import HealthChecks
 from sampan.engine.containers.verb import ContainerVerb
 from sampan.engine.domains.routes import list_routes
@@ -85,10 +85,15 @@ class ReadinessWatch(ContainerVerb, kw_only=True):
     async def list_shared_ports(self, stopped: Container) -> frozenset[int]:
         """Return the ports on which other containers still listen in a stopped one's network."""
         ports: frozenset[int] = frozenset()
+        owner = self._get_network_owner(stopped)
         for other in self.registry.list_all():
-            if parse_container_mode(other.host.NetworkMode) in {stopped.id, stopped.name}:
+            if other.id != stopped.id and self._get_network_owner(other).id == owner.id:
                 ports |= await self.workers.run(list_listening, other.state.pid)
         return ports
+
+    def _get_network_owner(self, container: Container) -> Container:
+        """Return the container that has this one's published ports and domains: usually itself."""
+        return find_network_owner(container, self.registry.find) or container
 
     async def await_ready(self, container: Container, successor: Container | None = None) -> None:
         """Wait until a container is healthy, or else listens and has stayed up.
@@ -112,7 +117,7 @@ class ReadinessWatch(ContainerVerb, kw_only=True):
                 if not lack and (present.state.health is not None or up_s >= policy.monitor_s):
                     if present.succession:  # only the new version is judged by its site
                         lack = await self._find_deaf_domain(present)
-                        lack = lack or await find_check_failure(present, self.workers)
+                        lack = lack or await self._find_check_failure(present)
                     if not lack:
                         return
                 if lack and waited_s > limit_s:
@@ -139,7 +144,7 @@ class ReadinessWatch(ContainerVerb, kw_only=True):
             lack = f"isn't healthy ({said})" if said else "isn't healthy"
             return "" if health.status == HEALTH_HEALTHY else lack
         listening = await self.workers.run(list_listening, container.state.pid)
-        requests = list_all_requests(self.features, container)
+        requests = list_all_requests(self.features, self._get_network_owner(container))
         published = {request.container_port for request in requests if request.proto == "tcp"}
         if missing := published.intersection(listened) - listening:
             return f"doesn't listen on port {min(missing)}"
@@ -149,17 +154,28 @@ class ReadinessWatch(ContainerVerb, kw_only=True):
         """Return which domain would lead to a port without a listener, unless it did so before."""
         old = self.registry.find(new.part.other)
         listened = new.part.listened or ()
-        formers = list_routes(old) if old else []
+        owner = self._get_network_owner(new)
+        former = old if owner.id == new.id else owner
+        formers = list_routes(former) if former else []
         excused = {route.port for route in formers if route.port not in listened}
         excused.update(new.part.shared_ports)
-        routes = [route for route in list_routes(new) if route.port not in excused]
+        routes = [route for route in list_routes(owner) if route.port not in excused]
         # Under gVisor or Kata no listener can be seen. On the host, Caddy also reaches loopback.
-        if routes and listened and new.host.NetworkMode != HOST:
+        if routes and listened and owner.host.NetworkMode != HOST:
             listening = await self.workers.run(list_listening, new.state.pid)
             for route in routes:
                 if route.port not in listening:
                     return f"doesn't listen on port {route.port}, where {route.name} leads,"
         return ""
+
+    async def _find_check_failure(self, new: Container) -> str:
+        """Return how the site's check fails, unless another container serves its port."""
+        owner = self._get_network_owner(new)
+        excused = set(new.part.shared_ports)
+        if owner.id != new.id:
+            ports = {route.port for route in list_routes(owner)}
+            excused = ports.difference(new.part.listened or ())
+        return await find_check_failure(owner, excused, self.workers)
 
     async def watch_connections(self, old: Container) -> ConnectionWatch:
         """Begin to watch a retired container's connections. Raises OSError."""
