@@ -108,8 +108,12 @@ def _change_files(client: Client, container: Document, flags: Flags) -> None:
         name = f"{kind.capitalize()}Name"
         held = [each for each in container.get(key) or () if each.get(name) not in removed]
         new = resolve_files(client, kind, [each for each in added if isinstance(each, dict)])
-        replaced = {each[name] for each in new}
-        container[key] = [each for each in held if each.get(name) not in replaced] + new
+        files = {(file.get(name), _get_target(file)): file for file in (*held, *new)}
+        container[key] = list(files.values())
+
+
+def _get_target(reference: Document) -> object:
+    return (reference.get("File") or {}).get("Name")
 
 
 def _change_task(client: Client, task: Document, flags: Flags) -> None:
