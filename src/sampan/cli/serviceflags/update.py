@@ -15,6 +15,7 @@ from sampan.cli.serviceflags.shared import (
     set_mode_numbers,
     set_shared,
 )
+from sampan.cli.serviceflags.values import parse_ports
 from sampan.client.api import Client
 from sampan.client.exchange import quote
 from sampan.lib.text.flags import Flags
@@ -155,31 +156,42 @@ def _change_networks(client: Client, task: Document, flags: Flags) -> None:
 
 def _change_ports(spec: Document, flags: Flags) -> None:
     """Apply `--publish-add` and `--publish-rm` to the service's spec."""
-    removed = [_parse_target_port(text) for text in flags.items("publish-rm")]
     added: list[Document] = []
     for ports in flags.objects("publish-add"):
         assert isinstance(ports, list)
         added += ports
-    if not removed and not added:
+    if not _is_changed(flags, "publish"):
         return
     endpoint = ensure_member(spec, "EndpointSpec")
-
-    def is_removed(port: Document) -> bool:
-        return any(
-            port.get("TargetPort") == target and (not protocol or port.get("Protocol") == protocol)
-            for target, protocol in removed
-        )
-
-    present = endpoint.get("Ports") or ()
-    label_ports(spec, added, [port for port in present if is_removed(port)])
-    held = [port for port in present if not is_removed(port)]
+    present = endpoint.get("Ports") or []
+    removed = [port for text in flags.items("publish-rm") for port in _select_ports(present, text)]
+    label_ports(spec, added, [port for port in removed if port.get("PublishMode") != "host"])
+    held = [port for port in present if port not in removed]
     identity = ("Protocol", "PublishedPort", "PublishMode", "TargetPort")
     new = {tuple(port.get(key) for key in identity): port for port in [*held, *added]}
     endpoint["Ports"] = sorted(new.values(), key=lambda port: port.get("PublishedPort", 0))
 
 
-def _parse_target_port(text: str) -> tuple[int, str]:
-    number, _, protocol = text.partition("/")
-    if not number.isdecimal():
-        raise Exit(1, f"invalid target port to remove: {text}")
-    return int(number), protocol
+def _select_ports(ports: list[Document], text: str) -> list[Document]:
+    """Return the ports that one `--publish-rm` names. Raises Exit if it can't be read.
+
+    Target, protocol and mode must match, as with Docker. If no port does, a plain `53` or `53/udp`
+    also names ports whose protocol or mode isn't the default.
+    """
+    try:
+        named = {_identify_port(port) for port in parse_ports(text)}
+    except ValueError as error:
+        raise Exit(1, f"invalid target port to remove: {text}: {error}") from error
+    if matching := [port for port in ports if _identify_port(port) in named]:
+        return matching
+    target, _, protocol = text.partition("/")
+    return [
+        port
+        for port in ports
+        if str(port.get("TargetPort")) == target and protocol in {"", port.get("Protocol")}
+    ]
+
+
+def _identify_port(port: Document) -> tuple[object, str, str]:
+    mode = port.get("PublishMode") or "ingress"
+    return port.get("TargetPort"), port.get("Protocol") or "tcp", mode

@@ -19,3 +19,25 @@ def test_a_second_target_keeps_the_first(update, monkeypatch, kind):
     spec = update(f"--{kind.lower()}-add src=key,target=b", TaskTemplate=task)
     files = spec["TaskTemplate"]["ContainerSpec"][f"{kind}s"]
     assert [file["File"]["Name"] for file in files] == ["a", "b"]
+
+
+@pytest.mark.parametrize(
+    ("removed", "left"),
+    [
+        ("80", [2, 3, 4]),
+        ("1:80", [2, 3, 4]),
+        ("80/udp", [1, 3, 4]),
+        ("target=80,mode=host", [1, 2, 4]),
+        ("53", [1, 2, 3]),
+        ("53/tcp", [1, 2, 3, 4]),
+    ],
+)
+def test_removing_a_port_keeps_other_protocols_and_modes(create, update, removed, left):
+    made = create(
+        "-p published=1,target=80,source=keep -p 2:80/udp "
+        "-p published=3,target=80,mode=host -p 4:53/udp"
+    )
+    held = {name: made[name] for name in ("Labels", "EndpointSpec")}
+    spec = update(f"--publish-rm {removed}", **held)
+    assert [port["PublishedPort"] for port in spec["EndpointSpec"]["Ports"]] == left
+    assert ("org.sampan.keep-source" in spec["Labels"]) == (1 in left)
