@@ -101,8 +101,10 @@ def set_shared(spec: Document, flags: Flags) -> None:
     _copy_given(task, flags, _RESTART, "RestartPolicy")
     if flags.given("replicas-max-per-node"):
         ensure_member(task, "Placement")["MaxReplicas"] = flags.number("replicas-max-per-node")
-    if flags.given("log-driver") or flags.given("log-opt"):
-        task["LogDriver"] = {"Name": flags.text("log-driver"), "Options": flags.mapping("log-opt")}
+    if flags.given("log-driver"):
+        task["LogDriver"] = {"Name": flags.text("log-driver"), "Options": {}}
+    if flags.given("log-opt"):
+        ensure_member(task, "LogDriver", "Options").update(flags.mapping("log-opt"))
     for word, key in (("update", "UpdateConfig"), ("rollback", "RollbackConfig")):
         table = {f"{word}-{name}": member for name, member in _POLICY.items()}
         if any(map(flags.given, table)):

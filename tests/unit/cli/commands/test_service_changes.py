@@ -41,3 +41,9 @@ def test_removing_a_port_keeps_other_protocols_and_modes(create, update, removed
     spec = update(f"--publish-rm {removed}", **held)
     assert [port["PublishedPort"] for port in spec["EndpointSpec"]["Ports"]] == left
     assert ("org.sampan.keep-source" in spec["Labels"]) == (1 in left)
+
+
+def test_a_log_option_keeps_the_driver_and_its_other_options(create, update):
+    task = create("--log-driver local --log-opt max-size=1m")["TaskTemplate"]
+    driver = update("--log-opt max-file=2", TaskTemplate=task)["TaskTemplate"]["LogDriver"]
+    assert driver == {"Name": "local", "Options": {"max-size": "1m", "max-file": "2"}}
