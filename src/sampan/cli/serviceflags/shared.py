@@ -64,6 +64,7 @@ _HEADS = {  # without any of them the others of the family mean nothing
     "org.sampan.schedule": ("schedule",),
     "org.sampan.scale": ("scale-cpu", "scale-requests"),
 }
+_RESET = "CAP_RESET"  # Docker's RESET, normalised: it empties its list of capabilities
 _SWAP = {"memory-swap": "SwapBytes", "memory-swappiness": "MemorySwappiness"}
 _LIMITS = {"limit-cpu": "NanoCPUs", "limit-memory": "MemoryBytes", "limit-pids": "Pids"}
 _RESERVATIONS = {"reserve-cpu": "NanoCPUs", "reserve-memory": "MemoryBytes"}
@@ -175,13 +176,17 @@ def merge_capabilities(
     """Return the added and dropped capabilities after this change of `held`; adding wins."""
     add = {*(held.get("CapabilityAdd") or ())}
     drop = {*(held.get("CapabilityDrop") or ())}
+    if _RESET in map(normalise_capability, added):
+        add.clear()
+    if _RESET in map(normalise_capability, dropped):
+        drop.clear()
     for name in map(normalise_capability, dropped):
         drop.add(name)
         add.discard(name)
     for name in map(normalise_capability, added):
         add.add(name)
         drop.discard(name)
-    return sorted(add), sorted(drop)
+    return sorted(add - {_RESET}), sorted(drop - {_RESET})
 
 
 def set_mode_numbers(mode: Document, flags: Flags) -> None:

@@ -58,7 +58,7 @@ def _change_maps(spec: Document, container: Document, flags: Flags) -> None:
         if _is_changed(flags, stem):
             held = dict(owner.get(key) or {})
             for name in flags.items(f"{stem}-rm"):
-                held.pop(name, None)
+                held.pop(name.partition("=")[0] if stem == "sysctl" else name, None)
             owner[key] = held | flags.mapping(f"{stem}-add")
 
 

@@ -47,3 +47,16 @@ def test_a_log_option_keeps_the_driver_and_its_other_options(create, update):
     task = create("--log-driver local --log-opt max-size=1m")["TaskTemplate"]
     driver = update("--log-opt max-file=2", TaskTemplate=task)["TaskTemplate"]["LogDriver"]
     assert driver == {"Name": "local", "Options": {"max-size": "1m", "max-file": "2"}}
+
+
+@pytest.mark.parametrize(
+    ("first", "then", "member"),
+    [
+        ("--cap-add sys_admin", "--cap-add RESET", "CapabilityAdd"),
+        ("--cap-drop chown", "--cap-drop reset", "CapabilityDrop"),
+        ("--sysctl net.a=1", "--sysctl-rm net.a=1", "Sysctls"),
+    ],
+)
+def test_dockers_forms_of_removal_remove(create, update, first, then, member):
+    spec = update(then, TaskTemplate=create(first)["TaskTemplate"])
+    assert not spec["TaskTemplate"]["ContainerSpec"][member]
