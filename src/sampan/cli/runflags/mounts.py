@@ -172,7 +172,7 @@ def split_volumes(specs: list[str]) -> tuple[list[str], dict[str, object]]:
         if source.startswith(".") or source == "~":
             source = make_absolute(source)
         binds.append(f"{source}:{rest}")
-    return binds, anonymous
+    return list(dict.fromkeys(binds)), anonymous
 
 
 def parse_tmpfs(specs: list[str]) -> dict[str, str]:

@@ -66,6 +66,7 @@ _NETWORK = (
     Flag("--mac-address string", "Container MAC address (e.g., 92:d0:c6:0a:29:33)"),
     Flag("--net network", "", hidden=True, check=parse_network, stands_for="network"),
     Flag("--network network", "Connect a container to a network", check=parse_network),
+    Flag("--net-alias list", "Old spelling", hidden=True, stands_for="network-alias"),
     Flag("--network-alias list", "Add network-scoped alias for the container"),
     Flag("-p, --publish list", "Publish a container's port(s) to the host"),
     Flag("-P, --publish-all", "Publish all exposed ports to random ports"),
