@@ -103,6 +103,7 @@ def test_a_large_folder_waits_for_a_decision(engine, tmp_path):
         engine.sampan, "restore"
     )
     assert list_events(engine, since, type="backup")[-1]["Action"] == "restore-failed"
+    engine.docker("container", "prune", "-f")
     assert list_states(engine) == {"player": "created", "other": "running"}
     assert ([path.name for path in conf.iterdir()], media.exists()) == (["ini"], False)
     assert "it didn't start player;" in engine.sampan("status", check=False).stdout

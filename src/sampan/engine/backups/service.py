@@ -38,9 +38,11 @@ Listen = Callable[[socket.socket], Awaitable[None]]
 class BackupService:
     """Jobs reach the Engine API by a socket of their own, at `address`."""
 
-    def __init__(self, results: BackupResults, address: Path) -> None:
+    def __init__(
+        self, results: BackupResults, unstarted: UnstartedContainers, address: Path
+    ) -> None:
         self._results, self._folder, self._address = results, results.folder, address
-        self._unstarted = UnstartedContainers(results)
+        self._unstarted = unstarted
         self._job = asyncio.Lock()
         self._wake = asyncio.Event()
         self._is_active = self._is_cleaning = False

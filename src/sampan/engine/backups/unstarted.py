@@ -1,6 +1,7 @@
 """Report the containers that a failed or broken-off restore should have started."""
 
 from sampan.engine.backups.results import BackupResults
+from sampan.engine.containers.record import Container
 from sampan.engine.findings import ProblemFinding, ProblemWatch
 
 
@@ -11,6 +12,9 @@ class UnstartedContainers:
         self._results = results
         self._is_reported = False
         self.watch = ProblemWatch("restore", self._find, "has no container left to start")
+
+    def is_owed(self, container: Container) -> bool:
+        return container.name in self._results.state.owed and not container.state.started_ns
 
     async def expect(self, names: list[str]) -> None:
         """Note the containers that the running restore is to start."""

@@ -4,7 +4,7 @@ Removal of a running container needs force: it's killed first. `eraser.py` does 
 """
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import partial
 
@@ -50,6 +50,7 @@ class RemovalInProgress(Conflict):
 class Remover(ContainerVerb, kw_only=True):
     stopper: Stopper
     eraser: Eraser
+    sparing_rules: list[Callable[[Container], bool]] = field(default_factory=list)
     _pruning: asyncio.Lock = field(default_factory=asyncio.Lock)
 
     async def remove(
@@ -110,14 +111,16 @@ class Remover(ContainerVerb, kw_only=True):
         await self.registry.update(parent.id, partial(replace, links=kept))
 
     def list_prunable(self, filters: Filters) -> list[Container]:
-        """Return the matching stopped containers, but for those of an unfinished update."""
+        """Return the matching stopped containers, but for those that an update or a rule spares."""
         filters.check_keys(PRUNE_FILTERS)
         before_ns = _parse_until_ns(filters)
         updated = {half.part.other for half in self.registry.list_halves()}
         return [
             container
             for container in self.registry.list()
-            if container.id not in updated and _is_prunable(container, filters, before_ns)
+            if container.id not in updated
+            and _is_prunable(container, filters, before_ns)
+            and not any(is_spared(container) for is_spared in self.sparing_rules)
         ]
 
     async def prune(self, filters: Filters) -> tuple[Sequence[str], int]:
