@@ -21,6 +21,7 @@ from sampan.backup.parents import LinkRefused, make_parents
 from sampan.backup.scanning import scan_tree
 from sampan.backup.session import BackupSession, locate_data
 from sampan.backup.staging import fetch_trees
+from sampan.client.jobs import call_jobs
 from sampan.engine.backups.model import BackupRequest
 from sampan.engine.backups.sources import (
     PROJECT,
@@ -33,6 +34,8 @@ from sampan.engine.definitions.model import ContainerDefinition, EngineDefinitio
 from sampan.engine.definitions.order import order_to_create, order_to_start
 from sampan.errors import Conflict, NotFound
 from sampan.lib.labels import COMPOSE
+from sampan.rpc.jobs import JobChoice
+from sampan.wire.buildkit.common import Empty
 
 _FORMER_IDS = f"{COMPOSE}sampan_former_ids"
 
@@ -120,11 +123,21 @@ class EngineRestorer:
         places = self._files.list_places() if self._request.replace else []
         with self._session.keeping(volume.Name for volume in self._wanted.Volumes):
             with self._files.be_alone(places):  # all at once: no project is replaced in part
-                send(owed=[one.Name for one in self._wanted.Containers if _is_owed(one)])
+                send(owed=self._list_owed())
                 for group in groups:
                     steps.begin(f"Restoring the files of {group.name}")
                     self._files.restore_trees(group.trees)
             self._restore_objects()
+
+    def _list_owed(self) -> list[str]:
+        """Return the containers that should run, and the scheduled jobs that the engine lacks."""
+        owed = [container.Name for container in self._wanted.Containers if _is_owed(container)]
+        present = self._list_present_jobs()
+        for job in self._wanted.Jobs:
+            is_scheduled = job.Spec.trigger and job.Spec.trigger.schedule and not job.Paused
+            if is_scheduled and job.Name not in present:
+                owed.append(f"job {job.Name}")
+        return owed
 
     def _restore_config(self) -> None:
         """Restore daemon.json as a copy in the backups' folder."""
@@ -229,19 +242,30 @@ class EngineRestorer:
             time.sleep(0.5)
 
     def _restore_jobs(self) -> None:
-        """Create the jobs; one whose data is missing is paused."""
+        """Create the jobs. A job whose data is missing is paused until a restore finds the data."""
         session, index = self._session, self._index
-        present = {one.Name for one in session.export().Jobs} if self._wanted.Jobs else set()
-        for job in (one for one in self._wanted.Jobs if one.Name not in present):
-            with session.attempt(f"job {job.Name}"):
-                image = index.job_images.get(job.request.Image, "")
-                session.ensure_image(index, image, tagged=True)
+        present = self._list_present_jobs()
+        owed = session.read_backup_state().owed
+        for job in self._wanted.Jobs:
+            title = f"job {job.Name}"
+            if job.Name in present and title not in owed:
+                continue
+            with session.attempt(title):
                 missing = self._find_missing(list_job_mounts(job))
-                restored = replace(job, Paused=True) if missing else job
-                session.create(EngineDefinitions(Jobs=[restored]))
-                send(text=f"Restored job {job.Name}")
+                if job.Name not in present:
+                    image = index.job_images.get(job.request.Image, "")
+                    session.ensure_image(index, image, tagged=True)
+                    restored = replace(job, Paused=True) if missing else job
+                    session.create(EngineDefinitions(Jobs=[restored]))
+                    send(text=f"Restored {title}")
+                elif not (missing or job.Paused):
+                    call_jobs(session.client, "Resume", JobChoice(job.Name), Empty)
+                    send(text=f"Unpaused {title}")
                 if missing:
                     raise Conflict(f"paused, since the data of {missing} is missing")
+
+    def _list_present_jobs(self) -> set[str]:
+        return {job.Name for job in self._session.export().Jobs} if self._wanted.Jobs else set()
 
     def _find_missing(self, mounts: list[ResolvedMount]) -> str:
         """Return the title of the first mount that lacks its data; "" if none does."""

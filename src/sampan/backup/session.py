@@ -14,7 +14,7 @@ from sampan.backup.retention import select_backups
 from sampan.client.api import JSON_TYPE, Client
 from sampan.client.errors import EngineError
 from sampan.client.exchange import quote
-from sampan.engine.backups.model import BackupSettings
+from sampan.engine.backups.model import BackupSettings, BackupState, read_record
 from sampan.engine.backups.sources import EngineData
 from sampan.engine.definitions.model import EngineDefinitions
 from sampan.errors import Internal, NotFound, SampanError, SystemFailed
@@ -103,6 +103,9 @@ class BackupSession(Struct, frozen=True):
             name = chosen.short_id
             send(warning=f"Warning: backup {name} is incomplete; `sampan backup ls` shows others")
         return chosen
+
+    def read_backup_state(self) -> BackupState:
+        return read_record(self.work.parent / "state.json", BackupState)
 
     def read_index(self, backup: ResticSnapshot) -> BackupIndex:
         text = b"".join(self.restic.read_file(backup.short_id, INDEX))

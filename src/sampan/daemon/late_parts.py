@@ -168,7 +168,7 @@ def _make_networks(core: Core, parts: Mechanisms, swarm: SwarmSeat) -> LocalNetw
 
 
 def _make_backups(core: Core, containers: ContainerWiring, results: BackupResults) -> BackupService:
-    unstarted = UnstartedContainers(results)
+    unstarted = UnstartedContainers(results, JobStore(core.storage.documents("jobs")))
     containers.lifecycle.remover.sparing_rules.append(unstarted.is_owed)
     return BackupService(results, unstarted, core.instance.exec_root / "backup.sock")
 

@@ -62,6 +62,8 @@ def test_a_large_folder_waits_for_a_decision(engine, tmp_path):
     mounts = (f"-v{media}:/media:ro", f"-v{conf}:/conf", "-v/proc:/host", f"-v{engine.socket}:/s")
     engine.start_idle("player", *mounts, "-l", "org.sampan.backup.exclude=/conf/cache")
     engine.start_idle("other", "-vrows:/rows")
+    yearly = ("--schedule", "@yearly", f"-v{media}:/media:ro")
+    engine.sampan("job", "create", *yearly, "scan", BUSYBOX, "true")
     assert {one["name"] for one in read_status(engine)["unsaved"]} == {
         str(media),
         str(conf),
@@ -71,8 +73,8 @@ def test_a_large_folder_waits_for_a_decision(engine, tmp_path):
         " ".join(line.split()) for line in refuse(engine.sampan, "backup", "--dry-run").split("\n")
     ]
     assert (
-        f"{media} 11GB NO: it has more than 10 GB, and waits for --include or --exclude player"
-        in rows
+        f"{media} 11GB NO: it has more than 10 GB, and waits for --include or --exclude "
+        "job scan, player" in rows
     )
     assert {
         f"{conf} 4B yes player",
@@ -91,12 +93,13 @@ def test_a_large_folder_waits_for_a_decision(engine, tmp_path):
     [unsaved] = read_status(engine)["unsaved"]
     assert (unsaved["name"], unsaved["users"], unsaved["is_excluded"]) == (
         str(media),
-        ["player"],
+        ["job scan", "player"],
         False,
     )
     assert f"it lacks {media}" in refuse(engine.sampan, "backup", "test")
 
     engine.remove_containers()
+    engine.sampan("job", "rm", "scan")
     for folder in (media, conf):
         shutil.rmtree(folder)
     assert f"player: not started, since the data of {media} is missing" in refuse(
@@ -106,10 +109,13 @@ def test_a_large_folder_waits_for_a_decision(engine, tmp_path):
     engine.docker("container", "prune", "-f")
     assert list_states(engine) == {"player": "created", "other": "running"}
     assert ([path.name for path in conf.iterdir()], media.exists()) == (["ini"], False)
-    assert "it didn't start player;" in engine.sampan("status", check=False).stdout
+    assert "it didn't start job scan, player;" in engine.sampan("status", check=False).stdout
     write_files(media, {"film": "from elsewhere"})
     engine.sampan("restore")
-    assert "has no container left to start" in engine.sampan("status", check=False).stdout
+    [job] = engine.call("GET", "/sampan/definitions")["Jobs"]
+    engine.sampan("job", "rm", "scan")
+    assert not job["Paused"]
+    assert "has nothing left to start" in engine.sampan("status", check=False).stdout
     assert list_states(engine)["player"] == "running"
     os.truncate(media / "film", 11 * 10**9)
     assert "./media" in refuse(engine.sampan, "backup", "--exclude", "media")

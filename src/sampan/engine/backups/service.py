@@ -131,6 +131,7 @@ class BackupService:
         async with self._job:
             try:
                 await self._note_cancelled()
+                await self._unstarted.review()  # the job reads what is owed
                 results.state.running = kind
                 await results.store()
                 async with aclosing(self._spawn(kind, request)) as lines:

@@ -1,40 +1,59 @@
-"""Report the containers that a failed or broken-off restore should have started."""
+"""Report the containers and jobs that a failed or broken-off restore should have started."""
+
+import asyncio
 
 from sampan.engine.backups.results import BackupResults
 from sampan.engine.containers.record import Container
 from sampan.engine.findings import ProblemFinding, ProblemWatch
+from sampan.engine.jobs.store import JobStore
 
 
 class UnstartedContainers:
-    """A container is owed until it has run, or was seen and then removed."""
+    """A container is owed until it has run, or was seen and then removed.
 
-    def __init__(self, results: BackupResults) -> None:
+    A scheduled job is owed as `job NAME`, until it is unpaused or removed.
+    """
+
+    def __init__(self, results: BackupResults, jobs: JobStore) -> None:
         self._results = results
+        self._jobs = jobs
+        self._reviewing = asyncio.Lock()  # an older list of jobs would show a new job as removed
         self._is_reported = False
-        self.watch = ProblemWatch("restore", self._find, "has no container left to start")
+        self.watch = ProblemWatch("restore", self._find, "has nothing left to start")
 
     def is_owed(self, container: Container) -> bool:
         return container.name in self._results.state.owed and not container.state.started_ns
 
     async def expect(self, names: list[str]) -> None:
-        """Note the containers that the running restore is to start."""
+        """Note the containers and jobs that the running restore is to start."""
         self._results.state.owed |= dict.fromkeys(names, False)
         await self._results.store()
 
     async def review(self) -> None:
-        """Forget the containers that are no longer owed."""
+        """Forget the containers and jobs that are no longer owed."""
         state = self._results.state
-        owed = {}
-        for name, was_seen in state.owed.items():
-            container = self._results.registry.find(name)
-            if container is None or container.name != name:  # a name may be the start of an id
-                if not was_seen:
-                    owed[name] = False
-            elif not container.state.started_ns:
-                owed[name] = True
-        if owed != state.owed:
-            state.owed = owed
-            await self._results.store()
+        if not state.owed:
+            return
+        async with self._reviewing:
+            started = await self._map_started()
+            owed = {}
+            for name, was_seen in state.owed.items():
+                if name not in started:
+                    if not was_seen:
+                        owed[name] = False
+                elif not started[name]:
+                    owed[name] = True
+            if owed != state.owed:
+                state.owed = owed
+                await self._results.store()
+
+    async def _map_started(self) -> dict[str, bool]:
+        """Return by name whether each container has run, and whether each job is unpaused."""
+        records = await self._results.workers.run(self._jobs.load)
+        started = {f"job {record.job.name}": not record.job.paused for record in records}
+        for container in self._results.registry.list():
+            started[container.name] = bool(container.state.started_ns)
+        return started
 
     async def _find(self) -> list[ProblemFinding]:
         await self.review()
