@@ -25,7 +25,12 @@ from sampan.backup.first_release import convert_objects
 from sampan.backup.model import BackupIndex
 from sampan.backup.output import StepCounter, send
 from sampan.backup.restic import Restic
-from sampan.backup.restoring import EngineRestorer, restore_swarm, select_project
+from sampan.backup.restoring import (
+    EngineRestorer,
+    check_no_unfinished,
+    restore_swarm,
+    select_project,
+)
 from sampan.backup.retention import select_backups
 from sampan.backup.saving.plan import list_plan
 from sampan.backup.saving.writer import BackupWriter
@@ -167,7 +172,9 @@ class BackupJob:
             select_project(index, request.project)
         elif index.settings and not self._file.exists():
             write_record(self._file, index.settings)  # `--to` goes on with them
-        EngineRestorer(session, index, request).restore()
+        if not (request.backup or request.until_s):
+            check_no_unfinished(session, index, self._outcome.backup, request.project)
+        EngineRestorer(session, index, request).restore(self._outcome.backup)
         if read_record(self._file, BackupSettings).repository:
             return
         if request.project:  # the saved engine may live on, and needs its repository alone

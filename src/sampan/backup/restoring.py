@@ -18,6 +18,7 @@ from sampan.backup.files import FileRestorer
 from sampan.backup.model import BackupIndex, select_outermost
 from sampan.backup.output import send
 from sampan.backup.parents import LinkRefused, make_parents
+from sampan.backup.retention import select_backups
 from sampan.backup.scanning import scan_tree
 from sampan.backup.session import BackupSession, locate_data
 from sampan.backup.staging import fetch_trees
@@ -32,7 +33,7 @@ from sampan.engine.backups.sources import (
 )
 from sampan.engine.definitions.model import ContainerDefinition, EngineDefinitions, ResolvedMount
 from sampan.engine.definitions.order import order_to_create, order_to_start
-from sampan.errors import Conflict, NotFound
+from sampan.errors import Conflict, InvalidArgument, NotFound
 from sampan.lib.labels import COMPOSE
 from sampan.rpc.jobs import JobChoice
 from sampan.wire.buildkit.common import Empty
@@ -96,6 +97,29 @@ def restore_swarm(session: BackupSession, index: BackupIndex) -> None:
     )
 
 
+def check_no_unfinished(
+    session: BackupSession, index: BackupIndex, chosen: str, project: str
+) -> None:
+    """Raise InvalidArgument if this engine's `chosen` backup is newer than that of an unfinished
+    restore: it may have only empty volumes. With a `project`, the other projects don't count.
+    """
+    names = {container.Name for container in index.definitions.Containers}
+    names |= {f"job {job.Name}" for job in index.definitions.Jobs}
+    owed_from = session.read_backup_state().owed_from
+    unfinished = {backup for name, backup in owed_from.items() if name in names or not project}
+    if unfinished <= {chosen}:
+        return
+    earlier = ""
+    for backup in select_backups(session.restic.list_snapshots()):
+        if earlier and backup.short_id == chosen and backup.hostname == session.restic.host:
+            raise InvalidArgument(
+                f"the restore of backup {earlier} is unfinished, so {chosen} may lack its data",
+                hint=f"finish it with --backup {earlier}, or choose --backup {chosen}",
+            )
+        if backup.short_id in unfinished:
+            earlier = backup.short_id
+
+
 def _is_owed(container: ContainerDefinition) -> bool:
     """Tell whether the container should run; one that removes itself may be gone unseen."""
     return container.Running and not container.Request.HostConfig.AutoRemove
@@ -110,7 +134,7 @@ class EngineRestorer:
         self._engine = locate_data(session.client)
         self._files = FileRestorer(session, index, request)
 
-    def restore(self) -> None:
+    def restore(self, backup: str) -> None:
         """Restore all that the engine lacks, and start the containers that were running."""
         self._restore_config()
         if not self._request.unguarded:
@@ -123,7 +147,7 @@ class EngineRestorer:
         places = self._files.list_places() if self._request.replace else []
         with self._session.keeping(volume.Name for volume in self._wanted.Volumes):
             with self._files.be_alone(places):  # all at once: no project is replaced in part
-                send(owed=self._list_owed())
+                send(owed=dict.fromkeys(self._list_owed(), backup))
                 for group in groups:
                     steps.begin(f"Restoring the files of {group.name}")
                     self._files.restore_trees(group.trees)

@@ -111,7 +111,10 @@ def test_a_large_folder_waits_for_a_decision(engine, tmp_path):
     assert ([path.name for path in conf.iterdir()], media.exists()) == (["ini"], False)
     assert "it didn't start job scan, player;" in engine.sampan("status", check=False).stdout
     write_files(media, {"film": "from elsewhere"})
-    engine.sampan("restore")
+    assert "the restore: it has yet to start job scan, player" in refuse(engine.sampan, "backup")
+    first = list_backups(engine)[-1]["ID"]
+    assert f"finish it with --backup {first}" in refuse(engine.sampan, "restore")
+    engine.sampan("restore", "--backup", first)
     [job] = engine.call("GET", "/sampan/definitions")["Jobs"]
     engine.sampan("job", "rm", "scan")
     assert not job["Paused"]
@@ -120,7 +123,7 @@ def test_a_large_folder_waits_for_a_decision(engine, tmp_path):
     os.truncate(media / "film", 11 * 10**9)
     assert "./media" in refuse(engine.sampan, "backup", "--exclude", "media")
     engine.sampan("backup", "--exclude", media)
-    assert [one["Problems"] for one in list_backups(engine)] == [0, 1]
+    assert [one["Problems"] for one in list_backups(engine)] == [0, 1, 1]
     assert read_status(engine)["unsaved"][0]["is_excluded"]
 
 

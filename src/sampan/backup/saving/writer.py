@@ -193,6 +193,7 @@ class BackupWriter:
         mounted = {mount.Source for one in self._containers.values() for mount in one.Mounts}
         engine, saved, unsaved = locate_data(self._session.client), [], {}
         self._note_unmounted_logs(engine)
+        self._note_unfinished_restore()
         for source in list_sources(engine, self._session.settings):
             tree = index.find_tree(source.path)
             if source.name in lost and not tree:
@@ -220,6 +221,14 @@ class BackupWriter:
         for sentence in explain_dropped(dropped):
             send(warning=f"Warning: {sentence}")
         return JobOutcome(saved=saved, unsaved=unsaved, emptied=index.emptied, dropped=dropped)
+
+    def _note_unfinished_restore(self) -> None:
+        """Note a problem if a restore has created containers or jobs that it couldn't start."""
+        owed = self._session.read_backup_state().owed
+        if names := sorted(name for name, is_created in owed.items() if is_created):
+            self._session.problems["the data of the restore"] = (
+                f"it has yet to start {', '.join(names)}: finish it, or start or remove them"
+            )
 
     def _note_unmounted_logs(self, engine: EngineData) -> None:
         """Note SQLite's logs inside containers as problems; only warn if there is a dump."""

@@ -135,6 +135,7 @@ class BackupState(Struct, kw_only=True):
     dropped: dict[str, str] = {}
     is_recalled: bool = False
     owed: dict[str, bool] = {}  # what a restore has yet to start, and whether it was created
+    owed_from: dict[str, str] = {}  # by the same names, the backup that was being restored
 
     @property
     def knows_last_backup(self) -> bool:

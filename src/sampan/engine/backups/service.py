@@ -113,7 +113,7 @@ class BackupService:
                 if line.startswith(b'{"log":'):
                     log.info(msgspec.json.decode(line, type=dict[str, str])["log"])
                 elif line.startswith(b'{"owed":'):
-                    message = msgspec.json.decode(line, type=dict[str, list[str]])
+                    message = msgspec.json.decode(line, type=dict[str, dict[str, str]])
                     await self._unstarted.expect(message["owed"])
                 else:
                     yield line

@@ -24,9 +24,10 @@ class UnstartedContainers:
     def is_owed(self, container: Container) -> bool:
         return container.name in self._results.state.owed and not container.state.started_ns
 
-    async def expect(self, names: list[str]) -> None:
-        """Note the containers and jobs that the running restore is to start."""
-        self._results.state.owed |= dict.fromkeys(names, False)
+    async def expect(self, backups: dict[str, str]) -> None:
+        """Note the containers and jobs that the running restore is to start, with their backup."""
+        self._results.state.owed |= dict.fromkeys(backups, False)
+        self._results.state.owed_from |= backups
         await self._results.store()
 
     async def review(self) -> None:
@@ -45,6 +46,7 @@ class UnstartedContainers:
                     owed[name] = True
             if owed != state.owed:
                 state.owed = owed
+                state.owed_from = {name: state.owed_from.get(name, "") for name in owed}
                 await self._results.store()
 
     async def _map_started(self) -> dict[str, bool]:
