@@ -247,7 +247,8 @@ class EngineRestorer:
         session, name, labels = self._session, container.Name, container.Request.Labels or {}
         if missing := self._find_missing(container.Mounts):
             problem = f"not started, since the data of {missing} is missing"
-            if missing.startswith("/") and not os.path.lexists(missing):
+            is_absent = missing.startswith("/") and not os.path.lexists(missing)
+            if is_absent and missing not in session.problems:  # else it failed to come back
                 problem += f" (if it may be empty: mkdir -p {missing}; sampan start {name})"
             raise Conflict(problem)
         folder = self._engine.server.domains_folder
