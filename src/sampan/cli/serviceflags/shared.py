@@ -173,20 +173,24 @@ def _set_health(container: Document, flags: Flags) -> None:
 def merge_capabilities(
     added: list[str], dropped: list[str], held: Document
 ) -> tuple[list[str], list[str]]:
-    """Return the added and dropped capabilities after this change of `held`; adding wins."""
-    add = {*(held.get("CapabilityAdd") or ())}
-    drop = {*(held.get("CapabilityDrop") or ())}
-    if _RESET in map(normalise_capability, added):
-        add.clear()
-    if _RESET in map(normalise_capability, dropped):
-        drop.clear()
-    for name in map(normalise_capability, dropped):
-        drop.add(name)
-        add.discard(name)
-    for name in map(normalise_capability, added):
-        add.add(name)
-        drop.discard(name)
-    return sorted(add - {_RESET}), sorted(drop - {_RESET})
+    """Return the added and dropped capabilities after this change of `held`.
+
+    As with Docker, a flag only cancels an opposite entry, and of two opposite flags adding wins.
+    """
+    to_add = set(map(normalise_capability, added))
+    to_drop = set(map(normalise_capability, dropped))
+    held_add = set() if _RESET in to_add else _reduce_capabilities(held.get("CapabilityAdd"))
+    held_drop = set() if _RESET in to_drop else _reduce_capabilities(held.get("CapabilityDrop"))
+    to_drop -= to_add
+    add = (held_add - to_drop) | (to_add - held_drop)
+    drop = (held_drop - to_add) | (to_drop - held_add)
+    return sorted(_reduce_capabilities(add)), sorted(_reduce_capabilities(drop))
+
+
+def _reduce_capabilities(names: list[str] | set[str] | None) -> set[str]:
+    """Return the normalised names without RESET, or ALL alone if it is among them."""
+    capabilities = set(map(normalise_capability, names or ())) - {_RESET}
+    return {"ALL"} if "ALL" in capabilities else capabilities
 
 
 def set_mode_numbers(mode: Document, flags: Flags) -> None:

@@ -60,3 +60,20 @@ def test_a_log_option_keeps_the_driver_and_its_other_options(create, update):
 def test_dockers_forms_of_removal_remove(create, update, first, then, member):
     spec = update(then, TaskTemplate=create(first)["TaskTemplate"])
     assert not spec["TaskTemplate"]["ContainerSpec"][member]
+
+
+@pytest.mark.parametrize(
+    ("first", "then", "added", "dropped"),
+    [
+        ("--cap-drop all", "--cap-add all", [], []),
+        ("--cap-drop sys_admin", "--cap-add sys_admin", [], []),
+        ("--cap-add sys_admin", "--cap-drop sys_admin", [], []),
+        ("--cap-add all --cap-add bpf", "--cap-drop bpf", ["ALL"], ["CAP_BPF"]),
+        ("--cap-drop all --cap-drop kill", "--cap-add kill", ["CAP_KILL"], ["ALL"]),
+        ("", "--cap-add kill --cap-drop kill", ["CAP_KILL"], []),
+    ],
+)
+def test_opposite_capabilities_cancel(create, update, first, then, added, dropped):
+    spec = update(then, TaskTemplate=create(first)["TaskTemplate"])
+    container = spec["TaskTemplate"]["ContainerSpec"]
+    assert (container["CapabilityAdd"], container["CapabilityDrop"]) == (added, dropped)
