@@ -9,7 +9,7 @@ import shlex
 from sampan.cli.command import Exit
 from sampan.cli.hints import Document
 from sampan.cli.runflags.body import normalise_capability
-from sampan.cli.runflags.health import read_healthcheck
+from sampan.cli.runflags.health import NUMBERS, read_healthcheck
 from sampan.cli.serviceflags.values import KEEP_SOURCE, NOTE, PROXY_PROTOCOL
 from sampan.lib.text.flags import Flags
 
@@ -102,7 +102,7 @@ def set_shared(spec: Document, flags: Flags) -> None:
     _copy_given(task, flags, _RESTART, "RestartPolicy")
     if flags.given("replicas-max-per-node"):
         ensure_member(task, "Placement")["MaxReplicas"] = flags.number("replicas-max-per-node")
-    if flags.given("log-driver"):
+    if flags.text("log-driver"):
         task["LogDriver"] = {"Name": flags.text("log-driver"), "Options": {}}
     if flags.given("log-opt"):
         ensure_member(task, "LogDriver", "Options").update(flags.mapping("log-opt"))
@@ -160,11 +160,14 @@ def _update_port_label(
 
 
 def _set_health(container: Document, flags: Flags) -> None:
-    """Merge the health check flags into the container spec's present check."""
+    """Merge the health check flags into the present check; an empty or zero value unsets."""
+    held = container.get("Healthcheck") or {}
+    for name, key in {"health-cmd": "Test", **NUMBERS}.items():
+        if flags.given(name):
+            held.pop(key, None)
     check = read_healthcheck(flags)
     if check is None:
         return
-    held = container.get("Healthcheck") or {}
     if check.get("Test") != ["NONE"] and held.get("Test") != ["NONE"]:
         check = {**held, **check}
     container["Healthcheck"] = check

@@ -77,3 +77,11 @@ def test_opposite_capabilities_cancel(create, update, first, then, added, droppe
     spec = update(then, TaskTemplate=create(first)["TaskTemplate"])
     container = spec["TaskTemplate"]["ContainerSpec"]
     assert (container["CapabilityAdd"], container["CapabilityDrop"]) == (added, dropped)
+
+
+def test_empty_values_reset_health_settings_and_keep_the_log_driver(create, update):
+    made = create("--health-cmd x --health-timeout 1s --health-retries 2 --log-driver local")
+    flags = "--health-cmd= --health-timeout 0s --log-driver="
+    task = update(flags, TaskTemplate=made["TaskTemplate"])["TaskTemplate"]
+    assert task["ContainerSpec"]["Healthcheck"] == {"Retries": 2}
+    assert task["LogDriver"]["Name"] == "local"
