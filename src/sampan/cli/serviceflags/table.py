@@ -133,7 +133,11 @@ UPDATE = (
     Flag("--group-add list", "Add an additional supplementary user group"),
     Flag("--group-rm list", "Remove a previously added supplementary user group"),
     Flag("--host-add list", "Add a custom host-to-IP mapping (host:ip)", check=values.parse_host),
-    Flag("--host-rm list", "Remove a custom host-to-IP mapping (host:ip)", check=values.parse_host),
+    Flag(
+        "--host-rm list",
+        "Remove a custom host-to-IP mapping (host:ip)",
+        check=values.parse_removed_host,
+    ),
     Flag("--image string", "Service image tag"),
     Flag("--label-add list", "Add or update a service label", check=checks.parse_label),
     Flag("--label-rm list", "Remove a label by its key"),

@@ -21,7 +21,7 @@ from sampan.client.exchange import quote
 from sampan.lib.text.flags import Flags
 
 # flag's stem -> member of the container
-_LISTS = {"group": "Groups", "device": "Devices", "host": "Hosts"}
+_LISTS = {"group": "Groups", "device": "Devices"}
 _DNS = {"dns": "Nameservers", "dns-search": "Search", "dns-option": "Options"}
 
 
@@ -66,6 +66,8 @@ def _change_container(container: Document, flags: Flags) -> None:
     """Apply `service update`'s flags that add and remove items to the container spec."""
     for stem, key in _LISTS.items():
         _change_list(container, key, flags, stem)
+    if _is_changed(flags, "host"):
+        _change_hosts(container, flags)
     if any(_is_changed(flags, stem) for stem in _DNS):
         settings = ensure_member(container, "DNSConfig")
         for stem, key in _DNS.items():
@@ -78,6 +80,20 @@ def _change_container(container: Document, flags: Flags) -> None:
             flags.items("cap-add"), flags.items("cap-drop"), container
         )
         container["CapabilityAdd"], container["CapabilityDrop"] = added, dropped
+
+
+def _change_hosts(container: Document, flags: Flags) -> None:
+    """Apply `--host-rm` and `--host-add`. The order stays, as a name's first address counts."""
+    removed = set(flags.items("host-rm"))
+    lines = []
+    for line in container.get("Hosts") or ():
+        address, _, names = " ".join(line.split()).partition(" ")
+        kept = [name for name in names.split() if not removed & {name, f"{address} {name}"}]
+        if kept:
+            lines.append(" ".join([address, *kept]))
+        elif not names:
+            lines.append(line)
+    container["Hosts"] = list(dict.fromkeys(lines + flags.items("host-add")))
 
 
 def _change_list(owner: Document, key: str, flags: Flags, stem: str) -> None:

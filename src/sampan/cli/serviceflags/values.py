@@ -163,6 +163,11 @@ def parse_host(text: str) -> str:
     return f"{address} {name}"
 
 
+def parse_removed_host(text: str) -> str:
+    """Convert NAME:ADDRESS like `parse_host`; keep a bare NAME, which means all its addresses."""
+    return parse_host(text) if ":" in text or "=" in text else text
+
+
 def parse_credential_spec(text: str) -> Document:
     kinds = {"config": "Config", "file": "File", "registry": "Registry"}
     kind, separator, value = text.partition("://")

@@ -85,3 +85,16 @@ def test_empty_values_reset_health_settings_and_keep_the_log_driver(create, upda
     task = update(flags, TaskTemplate=made["TaskTemplate"])["TaskTemplate"]
     assert task["ContainerSpec"]["Healthcheck"] == {"Retries": 2}
     assert task["LogDriver"]["Name"] == "local"
+
+
+@pytest.mark.parametrize(
+    ("flags", "hosts"),
+    [
+        ("--host-add a:::1", ["::9 a", "::2 a b", "::1 a"]),
+        ("--host-rm a", ["::2 b"]),
+        ("--host-rm a:::2", ["::9 a", "::2 b"]),
+    ],
+)
+def test_hosts_keep_their_order_and_are_removed_by_name(update, flags, hosts):
+    spec = update(flags, TaskTemplate={"ContainerSpec": {"Hosts": ["::9 a", "::2 a b"]}})
+    assert spec["TaskTemplate"]["ContainerSpec"]["Hosts"] == hosts
