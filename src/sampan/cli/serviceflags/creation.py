@@ -105,6 +105,9 @@ def _apply_job_rules(spec: Document) -> None:
 def _make_container(flags: Flags, words: list[str]) -> Document:
     """Build a service's ContainerSpec from the flags, the image and its arguments."""
     added, dropped = merge_capabilities(flags.items("cap-add"), flags.items("cap-drop"), {})
+    environment = read_environment(flags.items("env-file"), flags.items("env"))
+    variables = {pair.partition("=")[0]: pair for pair in environment}
+    ulimits = {limit["Name"]: limit for limit in _list_objects(flags, "ulimit")}
     dns = {
         "Nameservers": flags.items("dns"),
         "Search": flags.items("dns-search"),
@@ -114,12 +117,12 @@ def _make_container(flags: Flags, words: list[str]) -> Document:
         "Image": words[0],
         "Args": words[1:],
         "Labels": flags.mapping("container-label"),
-        "Env": read_environment(flags.items("env-file"), flags.items("env")),
+        "Env": list(variables.values()),
         "Groups": flags.items("group"),
         "Mounts": flags.objects("mount"),
         "Hosts": flags.items("host"),
         "Sysctls": flags.mapping("sysctl"),
-        "Ulimits": flags.objects("ulimit"),
+        "Ulimits": list(ulimits.values()),
         "Devices": flags.items("device"),
         "CapabilityAdd": added,
         "CapabilityDrop": dropped,

@@ -98,3 +98,10 @@ def test_empty_values_reset_health_settings_and_keep_the_log_driver(create, upda
 def test_hosts_keep_their_order_and_are_removed_by_name(update, flags, hosts):
     spec = update(flags, TaskTemplate={"ContainerSpec": {"Hosts": ["::9 a", "::2 a b"]}})
     assert spec["TaskTemplate"]["ContainerSpec"]["Hosts"] == hosts
+
+
+def test_the_last_variable_and_ulimit_of_a_name_count(create):
+    spec = create("-e A=1 -e A=2 --ulimit nofile=9 --ulimit nofile=5")
+    container = spec["TaskTemplate"]["ContainerSpec"]
+    assert container["Env"] == ["A=2"]
+    assert [limit["Hard"] for limit in container["Ulimits"]] == [5]
