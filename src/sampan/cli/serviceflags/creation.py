@@ -85,7 +85,7 @@ def _make_mode(flags: Flags) -> Document:
     if word == "replicated-job":
         job = mode["ReplicatedJob"]
         job.setdefault("MaxConcurrent", job.get("TotalCompletions", 1))
-        job.setdefault("TotalCompletions", 1)
+        job.setdefault("TotalCompletions", job["MaxConcurrent"] or 1)
     return mode
 
 

@@ -105,3 +105,8 @@ def test_the_last_variable_and_ulimit_of_a_name_count(create):
     container = spec["TaskTemplate"]["ContainerSpec"]
     assert container["Env"] == ["A=2"]
     assert [limit["Hard"] for limit in container["Ulimits"]] == [5]
+
+
+def test_a_job_without_replicas_completes_its_concurrent_tasks(create):
+    mode = create("--mode replicated-job --max-concurrent 3")["Mode"]
+    assert mode["ReplicatedJob"] == {"MaxConcurrent": 3, "TotalCompletions": 3}
