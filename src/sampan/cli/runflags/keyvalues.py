@@ -16,7 +16,7 @@ def read_lines(path: str) -> list[str]:
 
     A bare NAME takes our own value, and is dropped if we have none. Raises InvalidArgument.
     """
-    return _parse_lines(path, _read_file(path))
+    return _parse_lines(path, _read_file(path), dict(os.environ))
 
 
 def _read_file(path: str) -> list[str]:
@@ -29,7 +29,7 @@ def _read_file(path: str) -> list[str]:
         raise InvalidArgument(f"invalid env file ({path}): {error}") from error
 
 
-def _parse_lines(path: str, lines: list[str]) -> list[str]:
+def _parse_lines(path: str, lines: list[str], environment: dict[str, str]) -> list[str]:
     found: list[str] = []
     for line in lines:
         text = line.lstrip(_BLANK)
@@ -44,8 +44,8 @@ def _parse_lines(path: str, lines: list[str]) -> list[str]:
             raise InvalidArgument(f"invalid env file ({path}): no variable name on line '{line}'")
         if equals:
             found.append(text)
-        elif name in os.environ:
-            found.append(f"{name}={os.environ[name]}")
+        elif name in environment:
+            found.append(f"{name}={environment[name]}")
     return found
 
 
@@ -57,7 +57,7 @@ def read_environment(files: list[str], given: list[str]) -> list[str]:
 def read_labels(files: list[str], given: list[str]) -> dict[str, str]:
     """Merge the `key=value` lines of label files with the `given` labels, which win."""
     contents = [(path, _read_file(path)) for path in files]
-    entries = [entry for path, lines in contents for entry in _parse_lines(path, lines)]
+    entries = [entry for path, lines in contents for entry in _parse_lines(path, lines, {})]
     pairs = (entry.partition("=") for entry in entries + given)
     labels = {name: value for name, _, value in pairs}
     for path, lines in contents:

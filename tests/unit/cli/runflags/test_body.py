@@ -160,3 +160,9 @@ def test_half_a_login_in_a_label_file_is_refused(write):
 def test_the_last_value_of_a_label_wins(write):
     write("labels", "a=write\n")
     assert body("--label-file labels -l a=read -l b=2 -l b=1")["Labels"] == {"a": "read", "b": "1"}
+
+
+def test_a_label_file_takes_nothing_from_the_environment(write, monkeypatch):
+    monkeypatch.setenv("TOKEN", "secret")
+    write("labels", "TOKEN\na=1\n")
+    assert body("--label-file labels")["Labels"] == {"a": "1"}
