@@ -129,7 +129,9 @@ UPDATE = (
     Flag(
         "--generic-resource-add list", "Add a Generic resource", check=values.parse_generic_resource
     ),
-    Flag("--generic-resource-rm list", "Remove a Generic resource"),
+    Flag(
+        "--generic-resource-rm list", "Remove a Generic resource", check=values.parse_resource_kind
+    ),
     Flag("--group-add list", "Add an additional supplementary user group"),
     Flag("--group-rm list", "Remove a previously added supplementary user group"),
     Flag("--host-add list", "Add a custom host-to-IP mapping (host:ip)", check=values.parse_host),

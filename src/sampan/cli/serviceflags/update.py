@@ -73,13 +73,24 @@ def _change_container(container: Document, flags: Flags) -> None:
         for stem, key in _DNS.items():
             _change_list(settings, key, flags, stem)
     _change_by_name(container, "Env", flags, "env", lambda pair: pair.partition("=")[0])
-    _change_by_name(container, "Mounts", flags, "mount", lambda mount: mount.get("Target"))
+    _change_mounts(container, flags)
     _change_by_name(container, "Ulimits", flags, "ulimit", lambda limit: limit.get("Name"))
     if flags.given("cap-add") or flags.given("cap-drop"):
         added, dropped = merge_capabilities(
             flags.items("cap-add"), flags.items("cap-drop"), container
         )
         container["CapabilityAdd"], container["CapabilityDrop"] = added, dropped
+
+
+def _change_mounts(container: Document, flags: Flags) -> None:
+    """Apply `--mount-rm` and `--mount-add`. Raises Exit if added mounts differ for one target."""
+    added: dict[object, Document] = {}
+    for mount in flags.objects("mount-add"):
+        assert isinstance(mount, dict)
+        target = mount.get("Target")
+        if added.setdefault(target, mount) != mount:
+            raise Exit(1, f"duplicate mount target: {target}")
+    _change_by_name(container, "Mounts", flags, "mount", lambda mount: mount.get("Target"))
 
 
 def _change_hosts(container: Document, flags: Flags) -> None:

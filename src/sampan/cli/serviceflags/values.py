@@ -117,10 +117,7 @@ def parse_file_reference(text: str) -> Document:
     for key, value in _parse_pairs(text):
         name = {"src": "source", "dst": "target"}.get(key, key)
         if name == "mode":
-            try:
-                found["mode"] = int(value.removeprefix("0o"), 8)
-            except ValueError as error:
-                raise ValueError(f"invalid mode specified: {value}") from error
+            found["mode"] = _parse_mode(value)
         elif name in found:
             found[name] = value
         else:
@@ -131,13 +128,38 @@ def parse_file_reference(text: str) -> Document:
     return found
 
 
+def _parse_mode(text: str) -> int:
+    """Parse an octal file mode. Raises ValueError.
+
+    Docker reads a mode without a leading 0 as decimal: its 256 is 0400. Such a mode is refused if,
+    read as octal, it gives anybody a right that the owner lacks.
+    """
+    try:
+        mode = int(text, 8)
+    except ValueError as error:
+        raise ValueError(f"invalid mode specified: {text}") from error
+    owner_rights = (mode >> 6) & 0o7
+    other_rights = (mode >> 3 | mode) & 0o7
+    if not text.startswith("0") and other_rights & ~owner_rights:
+        raise ValueError(f"ambiguous mode {text}: write it in octal with a leading 0, like 0400")
+    return mode
+
+
 def parse_preference(text: str) -> Document:
     """Parse a placement preference such as `spread=node.labels.x`."""
-    for key, value in _parse_pairs(text):
-        if key != "spread":
-            raise ValueError(f"unsupported placement preference {key} (only spread is supported)")
-        return {"Spread": {"SpreadDescriptor": value}}
-    raise ValueError("a placement preference is needed")
+    pairs = _parse_pairs(text)
+    if len(pairs) != 1:
+        raise ValueError("each flag takes one placement preference")
+    key, value = pairs[0]
+    if key != "spread":
+        raise ValueError(f"unsupported placement preference {key} (only spread is supported)")
+    return {"Spread": {"SpreadDescriptor": value}}
+
+
+def parse_resource_kind(text: str) -> str:
+    if "=" in text:
+        raise ValueError("name the resource without a value")
+    return text
 
 
 def parse_generic_resource(text: str) -> Document:

@@ -73,7 +73,7 @@ def test_dockers_forms_of_removal_remove(create, update, first, then, member):
         ("", "--cap-add kill --cap-drop kill", ["CAP_KILL"], []),
     ],
 )
-def test_opposite_capabilities_cancel(create, update, first, then, added, dropped):
+def test_opposite_capabilities_cancel(create, update, *, first, then, added, dropped):
     spec = update(then, TaskTemplate=create(first)["TaskTemplate"])
     container = spec["TaskTemplate"]["ContainerSpec"]
     assert (container["CapabilityAdd"], container["CapabilityDrop"]) == (added, dropped)

@@ -1,6 +1,6 @@
 """`node promote`, `demote`, `update` and `rm`."""
 
-from sampan.cli.command import Command
+from sampan.cli.command import Command, Exit
 from sampan.cli.context import Context
 from sampan.cli.each import for_each
 from sampan.cli.hints import Document
@@ -63,6 +63,8 @@ def run_node_update(context: Context, flags: Flags, names: list[str]) -> None:
             spec[key] = flags.text(name)
     spec["Labels"] = (spec.get("Labels") or {}) | flags.mapping("label-add")
     for key in flags.items("label-rm"):
+        if "=" in key and key not in spec["Labels"]:
+            raise Exit(1, f"key {key} doesn't exist in node's labels: name it without a value")
         spec["Labels"].pop(key, None)
     _post_spec(context.client, node)
     context.say(names[0])
