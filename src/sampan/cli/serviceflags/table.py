@@ -157,5 +157,5 @@ UPDATE = (
     Flag("--sysctl-add list", "Add or update a Sysctl option", check=checks.parse_sysctl),
     Flag("--sysctl-rm list", "Remove a Sysctl option"),
     Flag("--ulimit-add ulimit", "Add or update a ulimit option", check=checks.parse_ulimit),
-    Flag("--ulimit-rm list", "Remove a ulimit option"),
+    Flag("--ulimit-rm list", "Remove a ulimit option", check=lambda text: text.partition("=")[0]),
 )

@@ -55,6 +55,7 @@ def test_a_log_option_keeps_the_driver_and_its_other_options(create, update):
         ("--cap-add sys_admin", "--cap-add RESET", "CapabilityAdd"),
         ("--cap-drop chown", "--cap-drop reset", "CapabilityDrop"),
         ("--sysctl net.a=1", "--sysctl-rm net.a=1", "Sysctls"),
+        ("--ulimit nofile=9", "--ulimit-rm nofile=9", "Ulimits"),
     ],
 )
 def test_dockers_forms_of_removal_remove(create, update, first, then, member):
