@@ -112,7 +112,7 @@ def _list_warnings(container: Container) -> list[str]:
     policy = container.host.RestartPolicy
     if container.kind.is_saved and (not policy or policy.Name in {"", "no"}):
         # Compose puts the id of a container before the name of its replacement, for a moment.
-        name = re.sub(r"^[0-9a-f]{12}_", "", container.known_name)
+        name = re.sub(r"^[0-9a-f]{12}_", "", container.known_name) or "the container"
         warnings.append(
             f"{name} has no restart policy, so its site stays down after a reboot:"
             " add `restart: unless-stopped`"

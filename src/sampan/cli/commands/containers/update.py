@@ -48,7 +48,7 @@ def run_update(context: Context, flags: Flags, names: list[str]) -> int:
         raise Exit(1, "you must provide one or more flags when using this command")
     body = UNTOUCHED | {key: flags.number(name) for name, key in NUMBERS.items()}
     body.update({key: flags.text(name) for name, key in TEXTS.items()})
-    body["PidsLimit"] = flags.number("pids-limit") or None
+    body["PidsLimit"] = flags.number("pids-limit") if flags.given("pids-limit") else None
     body["RestartPolicy"] = parse_restart_policy(flags.text("restart"))
     warnings: list[str] = []
 
