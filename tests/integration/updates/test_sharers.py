@@ -103,3 +103,13 @@ def test_up_stops_a_sharer_before_it_recreates_the_owner(engine, tmp_path):
     said = engine.sampan(*words, "up", "-d", "--force-recreate").stderr
     assert "p-side-1  Stopped" in said.partition("p-app-1  Recreated")[0]
     await_return(engine, "p-side-1", "p-app-1")
+
+
+def test_a_failed_hook_of_the_owner_leaves_its_sharer_running(engine, tmp_path):
+    app = {"image": BUSYBOX, "command": "sleep 600", "stop_signal": "KILL", "network_mode": "none"}
+    owner = app | {"pre_stop": [{"command": "false"}]}
+    words = write_project(tmp_path, {"app": owner, "side": app | {"pid": "service:app"}})
+    engine.sampan(*words, "up", "-d")
+    failed = engine.sampan(*words, "up", "-d", "--force-recreate", check=False)
+    assert "hook exited" in failed.stderr
+    assert engine.read_state("p-side-1")["Running"]

@@ -268,8 +268,10 @@ class Apply:
         with report_step(self._progress, name_container(action.name), "Recreate", "Recreated"):
             new = self._create(action, f"{old.id[:12]}_{action.name}", replaced=old)
             try:
+                if old.running:  # first: a hook may fail, or need the sharers
+                    run_hooks(self._api, old.service, old.id, hooks)
                 self._stop_sharers(old)
-                stop(self._api, old, hooks, self._options.stop_timeout_s)
+                self._api.stop_container(old.id, self._options.stop_timeout_s)
                 self._api.remove_container(old.id)
             except SampanError:
                 with suppress(SampanError):
