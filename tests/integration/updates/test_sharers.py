@@ -113,3 +113,12 @@ def test_a_failed_hook_of_the_owner_leaves_its_sharer_running(engine, tmp_path):
     failed = engine.sampan(*words, "up", "-d", "--force-recreate", check=False)
     assert "hook exited" in failed.stderr
     assert engine.read_state("p-side-1")["Running"]
+
+
+def test_an_owner_is_not_judged_by_the_ports_of_a_stopped_sharer(engine):
+    inside = {"PidMode": "container:app", "NetworkMode": "container:app"}
+    run(engine, "app")
+    run(engine, "side", Cmd=["sh", "-c", "httpd; echo ready; exec sleep 600"], HostConfig=inside)
+    await_log(engine, "side", b"ready")
+    config = CONFIG | {"Labels": CONFIG["Labels"] | {"org.sampan.update.timeout": "1s"}}
+    assert b"switched" in engine.request("POST", REPLACE, {"Config": config})[1]

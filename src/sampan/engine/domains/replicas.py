@@ -88,6 +88,11 @@ def is_listening(container: Container, port: int) -> bool:
     """Return whether Caddy would reach a running container at this port. Blocks."""
     if container.host.NetworkMode != HOST:
         return port in list_listening(container.state.pid)
+    return has_listener(container, port)
+
+
+def has_listener(container: Container, port: int) -> bool:
+    """Return whether one of the container's own processes listens on the port. Blocks."""
     listeners = _list_listeners(container.state.pid, port)
     if not listeners:
         return False

@@ -23,12 +23,14 @@ from sampan.engine.causes import caused_by
 from sampan.engine.containers import record
 from sampan.engine.containers.create.create import Creator, PlannedContainer
 from sampan.engine.containers.record import Container, Succession
+from sampan.engine.containers.run.dependencies import find_network_owner
 from sampan.engine.containers.run.remove import RemovalInProgress, Remover
 from sampan.engine.containers.run.start import ContainerStarter
 from sampan.engine.containers.run.stop import Stopper, choose_stop_signal
 from sampan.engine.containers.verb import ContainerVerb
 from sampan.engine.definitions.containers import describe_mount, plan_again
 from sampan.engine.definitions.model import ContainerDefinition
+from sampan.engine.domains.replicas import has_listener
 from sampan.engine.updates.drain import IDLE_S
 from sampan.engine.updates.handover import ContainerHandover
 from sampan.engine.updates.history import ProjectHistories
@@ -246,7 +248,7 @@ class Replacer(ContainerVerb, kw_only=True):
     async def _start(self, old: Container, new: Container, options: ReplaceOptions) -> None:
         """Start the successor; if need be, stop the old container and save its data first."""
         listened = await self.workers.run(list_listening, old.state.pid)
-        shared: frozenset[int] = frozenset()
+        shared = await self._list_pid_sharers_ports(old, listened)
         await self._await_earlier_versions(old, new)
 
         @asynccontextmanager
@@ -261,12 +263,30 @@ class Replacer(ContainerVerb, kw_only=True):
             await self.watch.data.save_own(
                 new, stopped(), lambda _: check_wanted(new.id, self.registry)
             )
-            shared = await self.watch.list_shared_ports(old)
+            shared |= await self.watch.list_shared_ports(old)
         await self.watch.await_unpaused(new)
         await self.starter.start(new.id)
         await options.listener("started", new, "")
         await self.registry.update(new.id, partial(_mark_started, listened=listened, shared=shared))
         await pass_point(StoppingPoint.ON_TRIAL)
+
+    async def _list_pid_sharers_ports(
+        self, old: Container, listened: frozenset[int]
+    ) -> frozenset[int]:
+        """Return the ports that sharers of a PID namespace serve in the old container's network.
+
+        Such sharers stop with their owner, so their ports can't be seen afterwards.
+        """
+        ports = set()
+        owner = find_network_owner(old, self.registry.find) or old
+        for other in self.registry.list():
+            if other.id == old.id or not other.host.PidMode.startswith("container:"):
+                continue
+            if (find_network_owner(other, self.registry.find) or other).id == owner.id:
+                for port in listened:
+                    if await self.workers.run(has_listener, other, port):
+                        ports.add(port)
+        return frozenset(ports)
 
     async def _await_ready(self, new: Container) -> None:
         try:
