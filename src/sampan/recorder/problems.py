@@ -174,6 +174,12 @@ class Problems:
                     due.append(problem.summarize())
         return due
 
+    def forget_dismissed(self, watch: str) -> None:
+        """Forget a watch's dismissed problems, so that its findings count as new."""
+        for subject, problem in list(self.open.items()):
+            if problem.is_dismissed and problem.watch == watch:
+                self._forget(subject)
+
     def dismiss(self, subject: str, who: str) -> RecordedFact:
         """Hide a problem until it next happens, and return the fact that says so."""
         problem = self.open[subject]

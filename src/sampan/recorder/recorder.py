@@ -230,6 +230,8 @@ class Recorder(ContainerVerb, kw_only=True, dict=True):
             event = note.event
             if note.container and note.end and note.end.status.oom_at_limit:
                 self.sampler.note_limit_reached(note.container)
+            if event.type == "backup" and event.action == "restore-failed":
+                self.problems.forget_dismissed("restore")  # it has happened again
             if event.type == "backup" and "error" in event.attributes:
                 notice = make_notice(event.attributes["error"], event.action, event.actor_id)
                 await self.alerts.put_backup_failure(notice)
