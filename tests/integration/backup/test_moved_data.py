@@ -17,6 +17,7 @@ def test_a_container_that_has_another_folder_than_its_path_is_noticed(engine, tm
     write_files(tmp_path, {"data/rows": "rows", "media/disk/early": "x", "ini": "old", "db": "old"})
     files = f"-v{tmp_path}/ini:/ini", f"-v{tmp_path}/db:/db"
     engine.start_idle("pg", f"-v{data}:/d", f"-v{media}:/m", *files)
+    engine.docker("exec", "pg", "sh", "-c", "sleep 0.02; echo early >>/ini")
     for name in ("ini", "db"):
         (tmp_path / name).unlink()  # as an editor saves it, which alone is no lack
         (tmp_path / name).write_text("new")
