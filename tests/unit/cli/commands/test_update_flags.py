@@ -1,13 +1,13 @@
-"""The `update` commands neither lift a limit nor ignore a flag in silence."""
+"""The `update` commands ignore no flag in silence."""
 
 import pytest
 
 
-@pytest.mark.parametrize(("given", "sent"), [(0, None), (-1, -1)])
-def test_a_pids_limit_of_zero_changes_nothing(sampan, engine, given, sent):
+@pytest.mark.parametrize("given", [0, -1])
+def test_a_pids_limit_can_be_lifted(sampan, engine, given):
     engine.on("POST", "/containers/web/update", {})
     assert sampan(f"update --pids-limit={given} web").status == 0
-    assert engine.sent["PidsLimit"] == sent
+    assert engine.sent["PidsLimit"] == given
 
 
 @pytest.mark.parametrize(
