@@ -57,6 +57,8 @@ class BackupService:
             return
         try:
             await results.load()
+            if results.state.running == "restore":
+                self._unstarted.note_broken_off()
             if results.state.running:
                 await results.end_job(JobOutcome(error="the engine was stopped"))
             await self._activate()
@@ -152,6 +154,8 @@ class BackupService:
     async def _note_cancelled(self) -> None:
         """Record the end of a job whose client has left. No job may be running."""
         kind, self._results.state.running = self._results.state.running, ""
+        if kind == "restore":
+            self._unstarted.note_broken_off()
         if kind in {"save", "test"}:
             await self._results.add(kind, "cancelled")
         elif kind:

@@ -30,6 +30,11 @@ class UnstartedContainers:
         self._results.state.owed_from |= backups
         await self._results.store()
 
+    def note_broken_off(self) -> None:
+        """Report a restore without an outcome as failed, which ends an earlier dismissal."""
+        for backup in sorted(set(self._results.state.owed_from.values())):
+            self._results.events.publish("backup", "restore-failed", backup)
+
     async def review(self) -> None:
         """Forget the containers and jobs that are no longer owed."""
         state = self._results.state
@@ -64,5 +69,5 @@ class UnstartedContainers:
             self._is_reported = bool(state.owed)
         if not (self._is_reported and state.owed):
             return []
-        detail = f"it didn't start {', '.join(sorted(state.owed))}; run it again to see why"
+        detail = f"it didn't start {', '.join(sorted(state.owed))}; run it again, or start or remove them"
         return [ProblemFinding("the restore", "was left unfinished", detail)]
