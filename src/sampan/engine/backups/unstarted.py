@@ -69,5 +69,6 @@ class UnstartedContainers:
             self._is_reported = bool(state.owed)
         if not (self._is_reported and state.owed):
             return []
-        detail = f"it didn't start {', '.join(sorted(state.owed))}; run it again, or start or remove them"
+        names = ", ".join(sorted(state.owed))
+        detail = f"it didn't start {names}; run it again, or start or remove them"
         return [ProblemFinding("the restore", "was left unfinished", detail)]
