@@ -53,7 +53,11 @@ class Rollback:
         self._chosen = [one for each in self._changes for one in present if one.service == each]
         self.replaced = [one for one in self._chosen if one.service in self.versions]
         if missing := sorted(self._changes.keys() - {one.service for one in self._chosen}):
-            raise NotFound(f"nothing to roll back: service {missing[0]} has no container")
+            create = f"sampan compose -p {name} create --no-recreate {' '.join(missing)}"
+            raise NotFound(
+                f"nothing was rolled back: service {missing[0]} has no container",
+                hint=f"run `{create}` in the project's folder, and then the rollback again",
+            )
         check_migrations_ended(present, self._one_shots)
         for service, former in self.versions.items():
             if not all(map(api.find_image, former["Images"])):

@@ -7,6 +7,7 @@ import pytest
 from sampan.compose.apply.conditions import COMPLETED
 from sampan.compose.apply.rollback import Rollback
 from sampan.compose.model.labels import DEPENDENCIES, SERVICE
+from sampan.errors import NotFound
 
 SERVICES = ("migrate", "web", "worker")
 
@@ -52,3 +53,13 @@ def test_a_restart_by_policy_before_the_stop_is_no_other_command(
     rollback.return_data(dry_run=False)
     inspected.update(RestartCount=restarts, State={"StartedAt": "later", "Running": is_running})
     assert rollback._has_run_again(*rollback.replaced) == is_by_client
+
+
+def test_a_pruned_migration_is_refused_with_the_way_on():
+    api = SimpleNamespace(
+        list_changes=lambda _: [make_change(1, "migrate", "web")],
+        list_containers=lambda *_, **__: [{"Id": "web", "Labels": make_labels("web")}],
+    )
+    with pytest.raises(NotFound, match="nothing was rolled back") as refusal:
+        Rollback(api, "shop", [], with_data=False)
+    assert "`sampan compose -p shop create --no-recreate migrate`" in refusal.value.hint
