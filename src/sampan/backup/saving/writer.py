@@ -225,7 +225,7 @@ class BackupWriter:
     def _note_unfinished_restore(self) -> None:
         """Note a problem if a restore has created containers or jobs that it couldn't start."""
         owed = self._session.read_backup_state().owed
-        if names := sorted(name for name, is_created in owed.items() if is_created):
+        if names := sorted(name for name, identifier in owed.items() if identifier):
             self._session.problems["the data of the restore"] = (
                 f"it has yet to start {', '.join(names)}: finish it, or start or remove them"
             )

@@ -134,7 +134,7 @@ class BackupState(Struct, kw_only=True):
     emptied: dict[str, str] = {}
     dropped: dict[str, str] = {}
     is_recalled: bool = False
-    owed: dict[str, bool] = {}  # what a restore has yet to start, and whether it was created
+    owed: dict[str, str] = {}  # what a restore has yet to start, with its id once it is created
     owed_from: dict[str, str] = {}  # by the same names, the backup that was being restored
 
     @property

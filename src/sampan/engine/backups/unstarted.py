@@ -22,11 +22,12 @@ class UnstartedContainers:
         self.watch = ProblemWatch("restore", self._find, "has nothing left to start")
 
     def is_owed(self, container: Container) -> bool:
-        return container.name in self._results.state.owed and not container.state.started_ns
+        seen_id = self._results.state.owed.get(container.name)
+        return seen_id in {"", container.id} and not container.state.started_ns
 
     async def expect(self, backups: dict[str, str]) -> None:
         """Note the containers and jobs that the running restore is to start, with their backup."""
-        self._results.state.owed |= dict.fromkeys(backups, False)
+        self._results.state.owed |= dict.fromkeys(backups, "")
         self._results.state.owed_from |= backups
         await self._results.store()
 
@@ -41,26 +42,25 @@ class UnstartedContainers:
         if not state.owed:
             return
         async with self._reviewing:
-            started = await self._map_started()
+            unstarted = await self._map_unstarted()
             owed = {}
-            for name, was_seen in state.owed.items():
-                if name not in started:
-                    if not was_seen:
-                        owed[name] = False
-                elif not started[name]:
-                    owed[name] = True
+            for name, seen_id in state.owed.items():
+                present_id = unstarted.get(name, "")
+                if present_id is not None and seen_id in {"", present_id}:
+                    owed[name] = present_id
             if owed != state.owed:
                 state.owed = owed
                 state.owed_from = {name: state.owed_from.get(name, "") for name in owed}
                 await self._results.store()
 
-    async def _map_started(self) -> dict[str, bool]:
-        """Return by name whether each container has run, and whether each job is unpaused."""
+    async def _map_unstarted(self) -> dict[str, str | None]:
+        """Return by name each id, or None if the container has run or the job is unpaused."""
         records = await self._results.workers.run(self._jobs.load)
-        started = {f"job {record.job.name}": not record.job.paused for record in records}
+        jobs = [record.job for record in records]
+        unstarted = {f"job {job.name}": job.id if job.paused else None for job in jobs}
         for container in self._results.registry.list():
-            started[container.name] = bool(container.state.started_ns)
-        return started
+            unstarted[container.name] = None if container.state.started_ns else container.id
+        return unstarted
 
     async def _find(self) -> list[ProblemFinding]:
         await self.review()
