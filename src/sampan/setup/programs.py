@@ -12,7 +12,13 @@ from sampan.setup.findings import Finding, FindingStatus, rate_absence
 
 _ASK_S = 10.0
 _VERSION = re.compile(r"\d+(?:\.\d+)+")
-_ASKING = {"ssh": "-V", "etcdctl": "version", "etcdutl": "version"}
+_ASKING = {
+    "ssh": "-V",
+    "caddy": "version",
+    "etcdctl": "version",
+    "etcdutl": "version",
+    "restic": "version",
+}
 # The oldest with which containers are known to run; younger ones aren't told apart.
 OLDEST = {"crun": (1, 8), "runc": (1, 1), "etcd": (3, 4)}
 
