@@ -150,7 +150,7 @@ class Rollback:
                     self._put_former(container, pauses, progress)
                 if container.service in self._one_shots:
                     reporter = StepReporter(progress, name_container(container.name))
-                    reporter.warning("Not run", "the next `start` runs this former version")
+                    reporter.warning("Not run:", "the next `start` runs this former version")
                 # One that isn't alive may be the very version that didn't stay up.
                 elif self._has_data or container.id in stopped or not container.alive:
                     starts[container.name] = pauses
