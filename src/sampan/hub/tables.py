@@ -28,7 +28,7 @@ ROOT = RootLayout(
     mode=0o700,
     patterns=(
         *("hub.db*", "hub.lock", "sweep.lock", "token-key.pem", "sealing.key", "logins.toml"),
-        *("known-faults.*", "staging"),
+        *("known-faults.*", "staging", "gc.json", ".gc.json.*"),
     ),
     marked={"blobs": ("sha256", "sha512"), "builds": ("scratch", "*.log"), "mirror": ("names",)},
 )
