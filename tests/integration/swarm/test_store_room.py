@@ -12,7 +12,7 @@ from sampan.swarm.etcd.external import ExternalEtcd
 from sampan.swarm.etcd.quota import KEPT_FOR_OTHERS_S, KEPT_S, Upkeep
 from sampan.swarm.model import Config
 from sampan.swarm.store.etcd import WriteRefused
-from sampan.swarm.store.interface import Create, Remove
+from sampan.swarm.store.interface import Create, NoQuorum, Remove
 from simulation.virtual import until
 
 QUOTA_BYTES = 4 << 20
@@ -48,7 +48,7 @@ async def fill(one):
     for number in range(60):
         try:
             await one.store().apply(Create(big(f"big{number:02}")))
-        except WriteRefused:
+        except (WriteRefused, NoQuorum):  # etcd is silent while the keeper defragments it
             if is_full(one):
                 return
             await asyncio.sleep(0.1)

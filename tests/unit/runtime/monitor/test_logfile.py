@@ -131,6 +131,7 @@ def test_rotated_files_are_compressed(path):
 
 def test_rotating_faster_than_compressing_loses_nothing_and_catches_up(path, monkeypatch):
     monkeypatch.setattr(rotation, "CLOSE_S", 20)  # a busy machine compresses slowly
+    monkeypatch.setattr(rotation, "_NICE", 0)  # and would starve a modest child
     write_log(path, *numbers(200), max_size_bytes=1000, max_files=30, compress=True)
     assert all(name.endswith(".gz") for name in names(path)[1:])
     assert read_numbers(path) == list(range(200))
