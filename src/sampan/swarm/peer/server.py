@@ -106,6 +106,7 @@ class PeerServer:
         self._admit = admit
         self._app = web.Application(client_max_size=MAX_BODY_BYTES)
         self._runner: web.AppRunner | None = None
+        self._listener: socket.socket | None = None
         self._calls: set[asyncio.Task[Any]] = set()
 
     def add(self, routes: Iterable[PeerRoute]) -> None:
@@ -119,15 +120,26 @@ class PeerServer:
         )
         await self._runner.setup()
         await web.SockSite(self._runner, listener, ssl_context=self._tls).start()
+        self._listener = listener
         log.info(fields("swarm listening", address=listener.getsockname()))
 
     async def close(self) -> None:
         """Cancel all calls and stop listening."""
-        for call in self._calls:
-            call.cancel()
-        if self._runner is not None:
-            await self._runner.cleanup()
-            self._runner = None
+        try:
+            await self._stop_accepting()
+        finally:
+            for call in self._calls:
+                call.cancel()
+            if self._runner is not None:
+                await self._runner.cleanup()
+                self._runner = None
+
+    async def _stop_accepting(self) -> None:
+        """Let asyncio set up what it has just accepted: with a closed server it leaks that."""
+        if self._listener is not None:
+            asyncio.get_running_loop().remove_reader(self._listener)
+            self._listener = None
+            await asyncio.sleep(0)
 
     def _guard(self, route: PeerRoute) -> Callable[[web.Request], Awaitable[web.StreamResponse]]:
         """Wrap the route's handler with authorization, and turn its errors into responses."""
