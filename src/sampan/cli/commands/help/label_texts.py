@@ -55,7 +55,7 @@ BACKUPS = {
 AUTOMATIC_UPDATES = {
     "update": LabelText(
         "patch",
-        "Keep the image up to date: digest follows the same tag, "
+        "Keep the image up to date: digest follows the same tag (also back to an older image), "
         "patch and minor also take higher tags, and /REGEX/ the highest tag that matches.",
     ),
     "cooldown": LabelText("3d", "Install only images that this engine first saw so long ago."),

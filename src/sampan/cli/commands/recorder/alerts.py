@@ -34,6 +34,8 @@ def run_add(context: Context, flags: Flags, urls: list[str]) -> None:
         context.err(_FORMS)
     if added.get("Warning"):
         context.err(f"Warning: {added['Warning']}\n")
+    if (context.client.get("/info").get("Swarm") or {}).get("NodeID"):
+        context.err("Add it on the swarm's other nodes too: each reports its own tasks and disks\n")
     context.err(f"Try it: sampan alerts test {added['Id']}\n")
 
 
