@@ -26,6 +26,7 @@ from sampan.network.overlay.return_ways import ReturnWays
 from sampan.network.overlay.vips import VirtualAddresses
 from sampan.network.ports.firewall import Firewall, Linking
 from sampan.network.ports.no_firewall import NoFirewall
+from sampan.network.ports.portmap import PortReservations
 from sampan.network.ports.publisher import PortPublisher
 from sampan.network.ports.rule_repairs import Call, RuleRepairs
 
@@ -133,7 +134,8 @@ def _make_publisher(
 ) -> tuple[Firewall, PortPublisher]:
     kind = Firewall if settings.rules else NoFirewall
     firewall = kind(settings.table_name, nft, six=settings.rules6, gated=settings.gated)
-    reservations = boundary.ports if boundary else None
+    tag = settings.table_name.partition("_")[2]  # the default data root has none
+    reservations = boundary.ports if boundary else PortReservations(tag)
     return firewall, PortPublisher(firewall, relay=settings.relay, reservations=reservations)
 
 

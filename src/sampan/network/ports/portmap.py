@@ -14,6 +14,7 @@ back isn't handed out at once. Owned by the networking thread (sockets belong to
 import errno
 import os
 import socket
+import zlib
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, suppress
 from itertools import chain
@@ -84,7 +85,12 @@ class Reservation(Struct, frozen=True):
 
 
 class PortReservations:
-    def __init__(self) -> None:
+    def __init__(self, engine_tag: str = "") -> None:
+        """Each `engine_tag` begins elsewhere in the ephemeral range.
+
+        While another engine's daemon is away, no socket holds the ports that its rules still take.
+        """
+        self._offset = zlib.crc32(engine_tag.encode())  # 0 without a tag
         self._held: dict[tuple[str, int], list[str]] = {}  # (proto, port) -> host addresses
         self._next = 0
 
@@ -108,7 +114,9 @@ class PortReservations:
         first, last = map(int, read_sysctl("net/ipv4/ip_local_port_range").split())
         spans = read_sysctl("net/ipv4/ip_local_reserved_ports").replace(",", " ").split()
         reserved = [range(int(one.split("-")[0]), int(one.split("-")[-1]) + 1) for one in spans]
-        start = self._next if first <= self._next <= last else first
+        start = self._next or first + self._offset % (last + 1 - first)
+        if not first <= start <= last:
+            start = first
         for port in chain(range(start, last + 1), range(first, start)):
             self._next = port + 1
             if not any(port in span for span in reserved):
