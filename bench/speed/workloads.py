@@ -423,11 +423,12 @@ def idle_memory(engine, scratch):
     yield lambda: Figure(engine.memory_mib())
 
 
-@workload(1.5, ("dockerd",), rounds=3)
+@workload(1.5, ("dockerd",), rounds=1)
 def idle_manager(engine, scratch):
-    """10 s of a swarm's only manager without services"""
+    """a minute of a swarm's only manager without services"""
     engine.docker("swarm", "init", "--advertise-addr=127.0.0.1")
-    yield lambda: engine.time(lambda: time.sleep(10))
+    # Some work comes every 15 or 60 s, and a shorter time would count it for only one engine.
+    yield lambda: engine.time(lambda: time.sleep(60))
     engine.docker("swarm", "leave", "--force")
 
 
