@@ -58,6 +58,8 @@ def read(
     segments = open_segments(path)
     parser = JsonLogParser()
     try:
+        for segment in segments:
+            segment.freeze()
         for segment, skip in _plan_start(segments, tail, since_ns):
             for lines in _skip_lines(segment.lines(), skip):
                 records, over = selection.select(parser.parse_all(lines))

@@ -5,6 +5,7 @@ and goes on being readable when it is renamed, compressed or deleted.
 """
 
 import os
+import sys
 import zlib
 from collections.abc import Iterator
 from pathlib import Path
@@ -23,6 +24,7 @@ class Segment:
     def __init__(self, path: Path) -> None:
         self.compressed = path.suffix == ".gz"
         self.offset = 0
+        self._end = sys.maxsize
         self._fd = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
 
     def close(self) -> None:
@@ -38,7 +40,11 @@ class Segment:
 
     @property
     def size_bytes(self) -> int:
-        return os.fstat(self._fd).st_size
+        return min(os.fstat(self._fd).st_size, self._end)
+
+    def freeze(self) -> None:
+        """Ignore what is appended to the file from now on."""
+        self._end = self.size_bytes
 
     def is_file(self, path: Path) -> bool:
         """Return whether `path` now names this segment's open file."""
@@ -90,7 +96,7 @@ class Segment:
             yield from self._decompress()
             return
         position = self.offset
-        while block := os.pread(self._fd, BATCH_BYTES, position):
+        while block := os.pread(self._fd, min(BATCH_BYTES, self._end - position), position):
             position += len(block)
             yield block
 
@@ -164,7 +170,7 @@ class Segment:
         parser = JsonLogParser()
         while high - low > BLOCK_BYTES:
             middle = (low + high) // 2
-            block = os.pread(self._fd, BLOCK_BYTES, middle)
+            block = os.pread(self._fd, min(BLOCK_BYTES, self._end - middle), middle)
             start = block.find(b"\n") + 1
             end = block.find(b"\n", start)
             record = parser.parse(block[start:end]) if start and end > 0 else None

@@ -58,6 +58,17 @@ def test_tail_and_since_begin_in_the_right_file(path, options):
         assert numbers(read(path, since_ns=since)) == list(range(first, 300))
 
 
+@pytest.mark.parametrize("tail", [None, 2, 2000])
+@pytest.mark.parametrize("options", ROTATIONS)
+def test_lines_that_are_written_during_a_read_are_not_part_of_it(path, options, tail):
+    write(path, 3000, **options)
+    batches = reader.read(path, tail=tail)
+    found = next(batches)
+    write(path, 5, start=3000, **options)
+    found += [record for batch in batches for record in batch]
+    assert numbers(found) == list(range(3000 - (tail or 3000), 3000))
+
+
 def test_streams_and_times_select(path):
     write_timed(path, 10, 1)
     assert numbers(read(path, stderr=False)) == [0, 2, 4, 6, 8]
