@@ -1,6 +1,7 @@
 """Pass the hub's storage and lifetimes on to `sampan hub gc`, which must not delete by others."""
 
 import logging
+from contextlib import suppress
 from pathlib import Path
 
 import msgspec
@@ -18,11 +19,15 @@ _NAMES = ("storage", "s3_endpoint", "s3_region", "lease_s", "untagged_age_s", "u
 
 def store_gc_settings(config: HubConfig) -> None:
     """Write the settings of a starting hub into its root."""
-    settings = {name: getattr(config, name) for name in _NAMES}
+    path = config.root / _FILE
+    settings = msgspec.json.encode({name: getattr(config, name) for name in _NAMES})
     try:
-        write_atomic(config.root / _FILE, msgspec.json.encode(settings))
+        if not path.exists() or path.read_bytes() != settings:
+            write_atomic(path, settings)
     except OSError as error:  # a hub on a full disk must start, so that images can be removed
         log.warning(fields("hub.gc_settings_not_stored", why=error))
+        with suppress(OSError):
+            path.write_bytes(b"")  # takes no room, and makes `hub gc` refuse
 
 
 def read_gc_settings(root: Path) -> dict[str, str | int]:
@@ -32,5 +37,5 @@ def read_gc_settings(root: Path) -> dict[str, str | int]:
     except FileNotFoundError:
         return {}
     except msgspec.DecodeError as error:
-        hint = "restart the hub, which writes it anew"
+        hint = "restart the hub, which writes it anew if the disk has room"
         raise DataLoss(f"{root / _FILE} is damaged: {error}", hint=hint) from error

@@ -1,9 +1,11 @@
 """`sampan hub user|org|gc` as a user types them."""
 
+import errno
 import io
 import json
 import os
 import socket
+from unittest.mock import Mock
 
 import pytest
 
@@ -107,6 +109,21 @@ def test_gc_keeps_what_the_hub_keeps_unless_told_otherwise(hub, tmp_path_factory
         running.execute(manifests.update().values(touched_ns=1))
     assert " 0 manifests" in hub("gc", root=root)[1]
     assert " 1 manifests" in hub("gc", "--untagged-age=30d", root=root)[1]
+
+
+def test_gc_deletes_nothing_by_lifetimes_that_a_full_disk_left_outdated(
+    hub, tmp_path_factory, monkeypatch
+):
+    root = tmp_path_factory.mktemp("hub")
+    with RunningRegistry(root):
+        full = OSError(errno.ENOSPC, "No space left on device")
+        monkeypatch.setattr("sampan.hub.gc_settings.write_atomic", Mock(side_effect=full))
+    with RunningRegistry(root):  # the same settings need no room
+        assert hub("gc", root=root)[0] == 0
+    with RunningRegistry(root, untagged_age_s=0):
+        status, output, errors = hub("gc", root=root)
+    assert (status, output) == (1, "")
+    assert "restart the hub" in errors
 
 
 def test_gc_and_bad_command_lines(hub, harbour):
