@@ -68,7 +68,8 @@ class Reference(Struct, frozen=True):
     @property
     def familiar_name(self) -> str:
         """The name as users write it: busybox."""
-        if self.domain != DEFAULT_DOMAIN:
+        # docker.io/reg.example/im isn't reg.example/im
+        if self.domain != DEFAULT_DOMAIN or _has_domain(self.path):
             return self.name
         short = self.path.removeprefix(OFFICIAL)
         # library/ns/im isn't ns/im
@@ -124,13 +125,15 @@ def parse_reference(text: str) -> Reference:
     return Reference(name, path, tag, parse_digest(digest) if digest else None)
 
 
-def _split_domain(text: str) -> tuple[str, str]:
-    first, slash, rest = text.partition("/")
-    is_domain = slash and (
+def _has_domain(text: str) -> bool:
+    first, slash, _ = text.partition("/")
+    return bool(slash) and (
         "." in first or ":" in first or first == "localhost" or first.lower() != first
     )
-    if not is_domain:
-        first, rest = DEFAULT_DOMAIN, text
+
+
+def _split_domain(text: str) -> tuple[str, str]:
+    first, rest = text.split("/", 1) if _has_domain(text) else (DEFAULT_DOMAIN, text)
     if first == LEGACY_DOMAIN:
         first = DEFAULT_DOMAIN
     if first == DEFAULT_DOMAIN and "/" not in rest:

@@ -1,6 +1,6 @@
 """Names of images: canonical text means what it was made from, and nothing else gets through."""
 
-from hypothesis import given, settings
+from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
 from sampan.errors import SampanError
@@ -15,11 +15,14 @@ PIECES = st.sampled_from(
     ]
 )
 NAMES = st.one_of(st.lists(PIECES, min_size=1, max_size=8).map("".join), st.text(max_size=40))
-FEW = settings(max_examples=count_examples(300), deadline=None, database=None)
+FEW = settings(max_examples=count_examples(300))
 
 
 @FEW
 @given(NAMES)
+@example("docker.io/docker.io/a")
+@example("docker.io/reg.example/a")
+@example("docker.io/localhost/a")
 def test_parsing_what_was_written_gives_the_same(text):
     try:
         found = parse_reference(text)
