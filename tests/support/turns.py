@@ -1,8 +1,8 @@
 """Choose the tests that a whole run takes by turns, since all of them each time take too long.
 
 scripts/test gives every commit's run a number in SAMPAN_TEST_TURN; without one (`--full`, or pytest
-by hand) everything runs. Random tests have new examples each time, so fewer of them find the same
-within some runs.
+by hand) everything runs. The number is also the seed of random tests: each commit has new examples,
+so fewer of them find the same within some commits.
 """
 
 import os

@@ -4,8 +4,15 @@ import logging
 import os
 
 import pytest
+from hypothesis import HealthCheck, settings
 
 from support.coroutines import pytest_pyfunc_call  # noqa: F401 - a hook
+
+# No property test fails because the machine is busy, or by what an earlier run has stored.
+settings.register_profile(
+    "untimed", deadline=None, database=None, suppress_health_check=[HealthCheck.too_slow]
+)
+settings.load_profile("untimed")
 
 
 @pytest.fixture(autouse=True)

@@ -47,8 +47,6 @@ PACK = [
 ]
 FEW = settings(
     max_examples=count_examples(250),
-    deadline=None,
-    database=None,
     suppress_health_check=[HealthCheck.too_slow, HealthCheck.function_scoped_fixture],
 )
 

@@ -10,7 +10,7 @@ from asyncio import sleep
 from collections import defaultdict
 
 import pytest
-from hypothesis import HealthCheck, given, settings
+from hypothesis import given, settings
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
@@ -77,9 +77,7 @@ async def play(script, **parts):
         await until(lambda: swarm.tables.count(Task) == 0)
 
 
-@settings(
-    max_examples=40, deadline=None, suppress_health_check=[HealthCheck.too_slow], derandomize=True
-)
+@settings(max_examples=40, derandomize=True)
 @given(
     st.sampled_from(SHAPES),
     st.integers(0, 3),

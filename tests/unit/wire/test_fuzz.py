@@ -30,7 +30,7 @@ JSON = st.recursive(
     max_leaves=15,
 )
 BODIES = [CreateRequest, ExecCreate, NetworkCreate, VolumeCreate]
-FEW = settings(max_examples=count_examples(200), deadline=None, database=None)
+FEW = settings(max_examples=count_examples(200))
 
 
 @FEW

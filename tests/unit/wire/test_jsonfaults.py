@@ -47,7 +47,7 @@ VALUES = st.recursive(
 
 
 @given(VALUES, st.sampled_from([None, 1]))
-@settings(max_examples=count_examples(60), deadline=None)
+@settings(max_examples=count_examples(60))
 def test_what_is_json_has_none(value, indent):
     assert find_fault(json.dumps(value, indent=indent).encode()) is None
 

@@ -22,7 +22,7 @@ def test_many_stars_end(pattern, name):
     assert not make_matcher(pattern, below=True)(name)
 
 
-@settings(max_examples=count_examples(400), deadline=None)
+@settings(max_examples=count_examples(400))
 @given(st.lists(PIECES, max_size=8).map("".join), st.text("ab/c*", max_size=9), st.booleans())
 def test_both_ways_of_matching_agree(pattern, name, below):
     parts = glob._parts(pattern)

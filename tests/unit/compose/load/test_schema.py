@@ -44,7 +44,7 @@ def verdict(tree, schema=COMPOSE):
     return True
 
 
-@settings(max_examples=count_examples(300), deadline=None)
+@settings(max_examples=count_examples(300))
 @given(st.sampled_from([path for path in places(GOOD) if path]), VALUES, st.booleans())
 def test_verdicts_are_those_of_a_full_validator(path, value, add):
     tree = copy.deepcopy(GOOD)

@@ -26,7 +26,7 @@ TEXT = st.one_of(
 )
 
 
-@settings(max_examples=count_examples(1500), deadline=None, database=None)
+@settings(max_examples=count_examples(1500))
 @given(TEXT)
 def test_templates(text):
     with suppress(TemplateError):
