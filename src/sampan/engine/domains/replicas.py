@@ -13,11 +13,11 @@ from sampan.engine.updates.policy import read_policy
 from sampan.engine.updates.readiness import list_listening
 from sampan.errors import InvalidArgument
 from sampan.lib.units import NANOS
+from sampan.linux.net.listeners import list_tcp_listeners
 from sampan.network.model import HOST
 
 _BETWEEN_RUNS_S = 2.0  # from the stop of a `restart` to its start
 _BEFORE_START_S = 30.0  # Compose creates a container, stops the old one, and starts the new one
-_LISTEN = "0A"  # the TCP state in /proc/net/tcp
 
 
 class SiteReplica(Struct, frozen=True):
@@ -105,14 +105,7 @@ def has_listener(container: Container, port: int) -> bool:
 
 def _list_listeners(pid: int, port: int) -> set[str]:
     """Return the sockets that listen on a port, as /proc/PID/fd names them."""
-    listeners = set()
-    for table in ("tcp", "tcp6"):
-        with suppress(OSError):  # the process has ended, or the kernel has no IPv6
-            for line in Path(f"/proc/{pid}/net/{table}").read_text().splitlines()[1:]:
-                words = line.split()
-                if words[3] == _LISTEN and words[1].endswith(f":{port:04X}"):
-                    listeners.add(f"socket:[{words[9]}]")
-    return listeners
+    return {f"socket:[{one.inode}]" for one in list_tcp_listeners(pid) if one.port == port}
 
 
 def _is_part(process: Path, container: Container) -> bool:

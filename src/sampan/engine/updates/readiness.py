@@ -2,8 +2,7 @@
 
 import asyncio
 import time
-from collections.abc import Callable, Collection, Iterator
-from contextlib import suppress
+from collections.abc import Callable, Collection
 from pathlib import Path
 
 from sampan.engine.containers.features import Features, list_all_requests
@@ -20,12 +19,12 @@ from sampan.engine.updates.policy import choose_timeout_s, read_policy
 from sampan.errors import Conflict
 from sampan.lib.ids import ContainerId
 from sampan.lib.labels import TRASH
+from sampan.linux.net.listeners import list_tcp_listeners
 from sampan.network.model import HOST
 
 LOOK_S = 0.1
 WRITING_S = 30.0  # a container that changed its data this recently gets as much more time,
 LONGEST_S = 900.0  # up to this in all, unless its timeout is set
-_LISTEN = "0A"  # the TCP state in /proc/net/tcp
 
 
 class UpdateCalledOff(Conflict):
@@ -34,25 +33,7 @@ class UpdateCalledOff(Conflict):
 
 def list_listening(pid: int) -> frozenset[int]:
     """Return the TCP ports on which others can reach a process's network namespace. Blocks."""
-    return frozenset(port for port, state in _read_sockets(pid) if state == _LISTEN)
-
-
-def _read_sockets(pid: int) -> Iterator[tuple[int, str]]:
-    for table in ("tcp", "tcp6"):
-        with suppress(OSError):  # the process has ended, or the kernel has no IPv6
-            for line in Path(f"/proc/{pid}/net/{table}").read_text().splitlines()[1:]:
-                _, local, _, state, _ = line.split(maxsplit=4)
-                address, _, port = local.partition(":")
-                if not _is_loopback(address):
-                    yield int(port, 16), state
-
-
-def _is_loopback(text: str) -> bool:
-    """Return whether an address of /proc/net/tcp, in little-endian words, is a loopback one."""
-    prefix = text[:-8].lstrip("0")
-    last = text[-8:]
-    is_four = len(text) == 8 or prefix == "FFFF0000"
-    return last.endswith("7F") if is_four else (prefix, last) == ("", "01000000")
+    return frozenset(one.port for one in list_tcp_listeners(pid) if not one.is_loopback)
 
 
 def check_wanted(new_id: ContainerId, registry: ContainerRegistry) -> None:

@@ -1,0 +1,46 @@
+"""List the listening TCP sockets of a process's network namespace, from /proc."""
+
+from collections.abc import Iterator
+from contextlib import suppress
+from pathlib import Path
+
+from msgspec import Struct
+
+_LISTEN = "0A"  # the TCP state
+
+
+class ListeningSocket(Struct, frozen=True):
+    port: int
+    inode: int
+    is_loopback: bool
+
+
+def list_tcp_listeners(pid: int) -> list[ListeningSocket]:
+    """Return the listeners of IPv4 and IPv6; none if the process has ended. Blocks."""
+    folder = Path(f"/proc/{pid}/net")
+    found: list[ListeningSocket] = []
+    for version in ("", "6"):
+        with suppress(OSError):  # the process has ended, or the kernel has no IPv6
+            # Even for an empty table the kernel walks through the whole host's hash buckets.
+            counts = (folder / f"sockstat{version}").read_text()
+            if f"TCP{version}: inuse 0" not in counts:
+                found += _read_table(folder / f"tcp{version}")
+    return found
+
+
+def _read_table(path: Path) -> Iterator[ListeningSocket]:
+    with path.open() as lines:
+        lines.readline()  # the headings
+        for words in map(str.split, lines):
+            if words[3] != _LISTEN:  # only connections follow
+                return
+            address, _, port = words[1].partition(":")
+            yield ListeningSocket(int(port, 16), int(words[9]), _is_loopback(address))
+
+
+def _is_loopback(text: str) -> bool:
+    """Return whether an address of /proc/net/tcp, in little-endian words, is a loopback one."""
+    prefix = text[:-8].lstrip("0")
+    last = text[-8:]
+    is_four = len(text) == 8 or prefix == "FFFF0000"
+    return last.endswith("7F") if is_four else (prefix, last) == ("", "01000000")

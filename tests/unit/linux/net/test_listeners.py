@@ -1,0 +1,22 @@
+import os
+import socket
+
+import pytest
+
+from sampan.linux.net.listeners import ListeningSocket, list_tcp_listeners
+
+
+@pytest.mark.parametrize(
+    ("family", "address"), [(socket.AF_INET, "127.0.0.1"), (socket.AF_INET6, "::1")]
+)
+def test_a_listener_is_listed_without_its_connections(family, address):
+    with socket.create_server((address, 0), family=family) as server:
+        port = server.getsockname()[1]
+        with socket.create_connection((address, port)) as client:
+            inodes = [os.fstat(one.fileno()).st_ino for one in (server, client)]
+            found = [one for one in list_tcp_listeners(os.getpid()) if one.inode in inodes]
+    assert found == [ListeningSocket(port, inodes[0], is_loopback=True)]
+
+
+def test_a_process_that_has_ended_has_no_listeners():
+    assert list_tcp_listeners(1 << 30) == []
