@@ -5,6 +5,7 @@ the Engine API at SOCKET like any client, and answers in lines (output.py), last
 `outcome`. When its input ends, the daemon is gone: the job kills its group.
 """
 
+import gc
 import os
 import secrets
 import shlex
@@ -248,4 +249,5 @@ def main(kind: str, folder: str, socket: str) -> None:
 
 
 if __name__ == "__main__":
+    gc.freeze()  # spares each collection, and Python's end, a search of the modules
     main(*sys.argv[1:])

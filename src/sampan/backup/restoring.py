@@ -22,7 +22,6 @@ from sampan.backup.retention import select_backups
 from sampan.backup.scanning import scan_tree
 from sampan.backup.session import BackupSession, locate_data
 from sampan.backup.staging import fetch_trees
-from sampan.client.jobs import call_jobs
 from sampan.engine.backups.model import BackupRequest
 from sampan.engine.backups.sources import (
     PROJECT,
@@ -284,6 +283,8 @@ class EngineRestorer:
                     session.create(EngineDefinitions(Jobs=[restored]))
                     send(text=f"Restored {title}")
                 elif not (missing or job.Paused):
+                    from sampan.client.jobs import call_jobs  # HTTP/2 would slow each job's start
+
                     call_jobs(session.client, "Resume", JobChoice(job.Name), Empty)
                     send(text=f"Unpaused {title}")
                 if missing:

@@ -276,4 +276,5 @@ def entry() -> int:
     if COMPOSE in sys.modules or not AT_EXIT & sys.modules.keys():
         sys.stderr.flush()
         os._exit(status)  # taking all modules down would take as long as a request
+    gc.freeze()  # or Python's end would search all that was loaded, several times
     return status

@@ -114,6 +114,7 @@ def _make_tls_context(config: HubConfig) -> ssl.SSLContext | None:
 
 
 async def _serve(config: HubConfig, listener: socket.socket, tls: ssl.SSLContext | None) -> None:
+    gc.disable()  # what a start makes stays
     from sampan.hub.wiring import Hub  # imported once the root and the address are ours
 
     stop = asyncio.Event()
@@ -137,6 +138,7 @@ async def _serve(config: HubConfig, listener: socket.socket, tls: ssl.SSLContext
             await hub.complete()
             gc.collect()
             gc.freeze()
+            gc.enable()
             notify("READY=1")
             host, port = listener.getsockname()[:2]
             address = f"[{host}]:{port}" if ":" in host else f"{host}:{port}"

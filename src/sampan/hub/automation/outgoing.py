@@ -78,7 +78,7 @@ class Poster:
     ) -> None:
         self._guard = guard
         self._limit_s = limit_s
-        self._trust = trust or client_context()
+        self._trust = trust
 
     async def post(self, url: str, body: bytes, headers: Mapping[str, str]) -> PostOutcome:
         started, status, head, reason = time.perf_counter_ns(), 0, b"", ""
@@ -111,6 +111,8 @@ class Poster:
         host, port = parts.host or "", parts.port or 0
         address = await self._guard.choose(host, port)
         secure = parts.scheme == "https"
+        if secure and self._trust is None:  # reading the authorities would delay each hub's start
+            self._trust = await asyncio.to_thread(client_context)
         connector = aiohttp.TCPConnector(force_close=True, limit=1)
         async with (
             open_session(connector, aiohttp.ClientTimeout(total=self._limit_s)) as session,
@@ -122,7 +124,7 @@ class Poster:
                     "Host": parts.authority if parts.explicit_port else _format_host(parts),
                 },
                 allow_redirects=False,
-                ssl=self._trust,
+                ssl=self._trust or True,
                 server_hostname=host if secure else None,
             ) as answer,
         ):
