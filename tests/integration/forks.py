@@ -25,7 +25,7 @@ from sampan.linux import libc
 SAMPAN = Path(sys.executable).with_name("sampan")
 _MODULES = {
     "daemon": ("sampan.daemon.main", "sampan.daemon.wiring", "sampan.daemon.late_parts"),
-    "hub": ("sampan.hub.main", "sampan.hub.wiring"),
+    "hub": ("sampan.hub.main", "sampan.hub.wiring", "sampan.hub.extras"),
 }
 _started = set()
 _asking = threading.Lock()

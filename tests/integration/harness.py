@@ -301,6 +301,7 @@ class Engine:
             "DOCKER_BUILDKIT": "0",
             "DOCKER_CLI_HINTS": "false",
             "DOCKER_CONFIG": str(self.home / "client"),
+            "GOGC": "400",  # the docker CLI then starts without a collection
         }
 
     def import_busybox(self) -> None:

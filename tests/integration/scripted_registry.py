@@ -10,6 +10,7 @@ import json
 import threading
 from collections import Counter
 from collections.abc import Callable, Mapping
+from functools import lru_cache
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import Self
 
@@ -20,6 +21,11 @@ CONFIG = "application/vnd.docker.container.image.v1+json"
 LAYER = "application/vnd.docker.image.rootfs.diff.tar.gzip"
 
 Fault = Callable[["Handler", bytes], None]
+
+
+@lru_cache(maxsize=4)  # most images have the same base
+def _compress(layer: bytes) -> bytes:
+    return gzip.compress(layer, 1, mtime=0)
 
 
 def digest_of(data: bytes) -> str:
@@ -53,7 +59,7 @@ class ScriptedRegistry:
 
     def add(self, name: str, *layers: bytes) -> str:
         """An image of these (uncompressed) layers as <name>:latest; returns its full name."""
-        blobs = [gzip.compress(layer, 1, mtime=0) for layer in layers]
+        blobs = [_compress(layer) for layer in layers]
         rootfs = {"type": "layers", "diff_ids": [digest_of(layer) for layer in layers]}
         config = {"architecture": "amd64", "os": "linux", "config": {"Cmd": ["true"]}}
         manifest = {
