@@ -1,6 +1,6 @@
-"""Start daemons and hubs quickly: most of a start is imports, which a fork of a loaded one saves.
+"""Start `sampan` quickly: most of a start is imports, which a fork of a loaded program saves.
 
-As a program, this module loads a daemon's or a hub's modules and answers each line of its input:
+As a program, this module loads the modules of one verb and answers each line of its input:
 a command by the pid of a fork that runs it, a pid by that fork's exit status. A fork has the
 caller's environment and folder, but the namespaces and limits that the first caller had.
 """
@@ -19,6 +19,7 @@ import threading
 from contextlib import suppress
 from functools import cache
 from pathlib import Path
+from tempfile import NamedTemporaryFile
 
 from sampan.linux import libc
 
@@ -26,36 +27,75 @@ SAMPAN = Path(sys.executable).with_name("sampan")
 _MODULES = {
     "daemon": ("sampan.daemon.main", "sampan.daemon.wiring", "sampan.daemon.late_parts"),
     "hub": ("sampan.hub.main", "sampan.hub.wiring", "sampan.hub.extras"),
+    "compose": (
+        "sampan.cli.commands.compose.main",
+        "sampan.cli.commands.compose.up",
+        "sampan.compose.load.files",
+        "sampan.compose.load.load",
+    ),
+    "build": ("sampan.cli.building.run",),
+    "job": ("sampan.cli.commands.jobs",),
 }
 _started = set()
 _asking = threading.Lock()
 
 
 def launch(words, log, *, may_fork=True):
-    """Start `sampan daemon` or `sampan hub`, with its output appended to the file `log`.
-
-    The first of each kind is the real program, and so are all that a script starts to measure them.
-    """
+    """Start `sampan daemon` or `sampan hub`, with its output appended to the file `log`."""
     words = [str(word) for word in words]
-    is_plain = words[0] == str(SAMPAN) and "PYTEST_CURRENT_TEST" in os.environ
-    if may_fork and is_plain and words[1] in _started:
-        return Fork(words, log)
-    _started.add(words[1])
+    if _choose_fork(words) and may_fork:
+        return Fork(words, [os.devnull, log, log], Path.cwd(), os.environ)
     with log.open("ab") as out:
         return subprocess.Popen(words, stdin=subprocess.DEVNULL, stdout=out, stderr=out)
+
+
+def run_client(words, environment, *, stdin=b"", folder=None, timeout=None):
+    """Run any program to its end, and return its status and its output as text."""
+    words = [str(word) for word in words]
+    if not stdin and _choose_fork(words):
+        done = _run_fork(words, environment, folder or Path.cwd(), timeout)
+    else:
+        options = {"env": environment, "input": stdin, "cwd": folder, "timeout": timeout}
+        done = subprocess.run(words, check=False, capture_output=True, **options)
+    done.stdout = done.stdout.decode(errors="replace")
+    done.stderr = done.stderr.decode(errors="replace")
+    return done
+
+
+def _choose_fork(words):
+    """Return whether a fork may run the command.
+
+    The first of each verb is the real program, and so are all that a script starts to measure them.
+    """
+    verb = "".join(words[1:2])
+    if words[0] != str(SAMPAN) or verb not in _MODULES or "PYTEST_CURRENT_TEST" not in os.environ:
+        return False
+    is_first = verb not in _started
+    _started.add(verb)
+    return not is_first
+
+
+def _run_fork(words, environment, folder, timeout):
+    with NamedTemporaryFile() as output, NamedTemporaryFile() as errors:
+        fork = Fork(words, [os.devnull, output.name, errors.name], folder, environment)
+        try:
+            fork.wait(timeout)
+        finally:
+            fork.kill()
+        return subprocess.CompletedProcess(words, fork.returncode, output.read(), errors.read())
 
 
 class Fork:
     """A forked program, with the methods of a `Popen`."""
 
-    def __init__(self, args, log):
+    def __init__(self, args, streams, folder, environment):
         self.args, self.returncode = args, None
-        self.pid = self._ask([args, str(log), str(Path.cwd()), dict(os.environ)])
+        self.pid = self._ask([args, streams, folder, dict(environment)])
 
     def _ask(self, request):
         with _asking:
             parent = _start_parent(self.args[1])
-            print(json.dumps(request), file=parent.stdin, flush=True)
+            print(json.dumps(request, default=str), file=parent.stdin, flush=True)
             return int(parent.stdout.readline())
 
     def wait(self, timeout=None):
@@ -91,10 +131,10 @@ def _start_parent(kind):
     return parent
 
 
-def _become(words, log, folder, environment):
+def _become(words, streams, folder, environment):
     signal.signal(signal.SIGINT, signal.default_int_handler)
-    with Path(os.devnull).open() as nothing, Path(log).open("ab") as out:
-        for number, file in enumerate((nothing, out, out)):
+    for number, path in enumerate(streams):
+        with Path(path).open("ab" if number else "rb") as file:
             os.dup2(file.fileno(), number)
     os.chdir(folder)
     os.environ.clear()

@@ -25,7 +25,7 @@ from typing import Any
 from urllib.parse import urlencode
 from weakref import WeakSet
 
-from integration.forks import SAMPAN, Fork, launch
+from integration.forks import SAMPAN, Fork, launch, run_client
 from integration.leftovers import bridges_of, identify, remains, tag_of
 from support.programs import program
 from support.tarballs import bare, make_tar
@@ -238,16 +238,7 @@ class Engine:
 
     def _run(self, argv, *, check=True, stdin: bytes | str | None = None, timeout: float = 60):
         data = stdin.encode() if isinstance(stdin, str) else stdin
-        done = subprocess.run(
-            argv,
-            check=False,
-            env=self._environment(),
-            input=data or b"",
-            capture_output=True,
-            timeout=timeout * PATIENCE,
-        )
-        done.stdout = done.stdout.decode(errors="replace")
-        done.stderr = done.stderr.decode(errors="replace")
+        done = run_client(argv, self._environment(), stdin=data or b"", timeout=timeout * PATIENCE)
         assert not check or done.returncode == 0, f"{argv}: {done.returncode}: {done.stderr}"
         return done
 

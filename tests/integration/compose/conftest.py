@@ -9,6 +9,7 @@ from urllib.parse import quote
 import pytest
 import yaml
 
+from integration.forks import run_client
 from integration.harness import ROOT, SAMPAN
 from sampan.compose.model.labels import HOOK
 
@@ -49,16 +50,7 @@ class ComposeProject:
         return self._run([str(REAL), *words], status, {})
 
     def _run(self, argv, status, more):
-        done = subprocess.run(
-            argv,
-            cwd=self.folder,
-            env={**self.environment, **more},
-            stdin=subprocess.DEVNULL,
-            capture_output=True,
-            text=True,
-            timeout=60,
-            check=False,
-        )
+        done = run_client(argv, self.environment | more, folder=self.folder, timeout=60)
         assert done.returncode == status, f"{argv}: {done.returncode}\n{done.stdout}{done.stderr}"
         return done
 

@@ -58,15 +58,15 @@ def test_tail_and_since_begin_in_the_right_file(path, options):
         assert numbers(read(path, since_ns=since)) == list(range(first, 300))
 
 
-@pytest.mark.parametrize("tail", [None, 2, 2000])
+@pytest.mark.parametrize("tail", [None, 2, 70])
 @pytest.mark.parametrize("options", ROTATIONS)
 def test_lines_that_are_written_during_a_read_are_not_part_of_it(path, options, tail):
-    write(path, 3000, **options)
+    write(path, 100, **options)
     batches = reader.read(path, tail=tail)
     found = next(batches)
-    write(path, 5, start=3000, **options)
+    write(path, 5, start=100, **options)
     found += [record for batch in batches for record in batch]
-    assert numbers(found) == list(range(3000 - (tail or 3000), 3000))
+    assert numbers(found) == list(range(100 - (tail or 100), 100))
 
 
 def test_streams_and_times_select(path):

@@ -77,7 +77,7 @@ async def play(script, **parts):
         await until(lambda: swarm.tables.count(Task) == 0)
 
 
-@settings(max_examples=40, derandomize=True)
+@settings(max_examples=40)
 @given(
     st.sampled_from(SHAPES),
     st.integers(0, 3),
