@@ -1,6 +1,7 @@
 """Name resolution at 127.0.0.11 inside sandboxes, against the running kernel."""
 
 import asyncio
+import os
 import re
 import socket
 import struct
@@ -8,6 +9,7 @@ import struct
 import pytest
 from msgspec.structs import replace
 
+from faults.outcome import count_descriptors
 from integration.network.arena import NAME_SERVER, UDP, make_query, parse_answer, run_tool
 from sampan.network.names import dns, dns_server
 from sampan.network.slots import SocketSlots
@@ -153,3 +155,14 @@ async def test_nodes_move_the_name_server_to_an_address_that_pods_reach(arena, w
     assert await node.resolve("web", server=node.gateway) == {web.ipv4}
     await arena.restart(node, web, sees_rules=True)
     assert await node.resolve("web", server=node.gateway) == {web.ipv4}
+
+
+async def test_refused_connections_of_a_flood_take_few_descriptors(web, monkeypatch):
+    monkeypatch.setattr(dns_server, "MOST_CLIENTS", 0)
+    clients = [web.connect(NAME_SERVER, 53) for _ in range(100)]
+    before, most = count_descriptors(os.getpid()), 0
+    for _ in range(200):  # turns of the loop
+        await asyncio.sleep(0)
+        most = max(most, count_descriptors(os.getpid()) - before)
+    assert [client.recv(1) for client in clients] == [b""] * 100
+    assert most < 50

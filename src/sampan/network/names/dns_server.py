@@ -37,6 +37,7 @@ MOST_RELAYS = 1024  # waiting for servers outside at once; more are refused
 SHARE_S = 5.0  # one question's answer is shared at most so often, and so many questions':
 MOST_SHARED = 64
 _BATCH = 64  # packets answered before others get their turn
+_ACCEPTS = 4  # in one turn of the loop: a refused connection keeps its descriptor for some turns
 _PACKET_BYTES = 65535
 
 OpenSocket = Callable[[socket.AddressFamily, socket.SocketKind], socket.socket]
@@ -81,7 +82,8 @@ class SandboxResolver:
 
     async def start(self) -> None:
         asyncio.get_running_loop().add_reader(self._udp.fileno(), self._on_readable)
-        self._server = await asyncio.start_server(self._serve_tcp, sock=self._tcp)
+        self._server = await asyncio.start_server(self._serve_tcp, sock=self._tcp, backlog=_ACCEPTS)
+        self._tcp.listen()  # asyncio has also cut the kernel's queue to that number
 
     async def aclose(self) -> None:
         asyncio.get_running_loop().remove_reader(self._udp.fileno())
