@@ -27,20 +27,27 @@ class Watches(Collaborator):
     others: Sequence[ProblemWatch]  # may grow
     background: Background
     _asking: dict[str, asyncio.Task[None]] = field(default_factory=dict)
+    _due_s: dict[str, float] = field(default_factory=dict)
     _findings: dict[str, Sequence[ProblemFinding]] = field(default_factory=dict)  # the last answers
     _answered: dict[str, ProblemWatch] = field(default_factory=dict)  # since `take_news`
 
     async def ask(self) -> None:
         """Ask the watches that aren't still at their last answer, and wait a moment for them."""
-        begun = []
+        await self._await_answers()  # those under way may tell of the time before this call
         for watch in (*self.own, *self.others):
             task = self._asking.get(watch.name)
             if task is None or task.done():
                 task = self.background.spawn(self._ask(watch), what=f"watch {watch.name}")
                 self._asking[watch.name] = task
-                begun.append(task)
-        if begun:
-            await asyncio.wait(begun, timeout=_ANSWER_S)
+                self._due_s[watch.name] = time.monotonic() + _ANSWER_S
+        await self._await_answers()
+
+    async def _await_answers(self) -> None:
+        """Wait for each answer that is under way, until it is overdue."""
+        for name, due_s in list(self._due_s.items()):
+            task, left_s = self._asking[name], due_s - time.monotonic()
+            if left_s > 0 and not task.done():
+                await asyncio.wait([task], timeout=left_s)
 
     async def _ask(self, watch: ProblemWatch) -> None:
         try:

@@ -14,6 +14,7 @@ from pathlib import Path
 from cryptography.hazmat.primitives.ciphers import Cipher, algorithms, modes
 from cryptography.hazmat.primitives.poly1305 import Poly1305
 
+from integration.harness import eventually
 from support.programs import program
 
 KEY = "ahoy"
@@ -68,6 +69,11 @@ def make_repository(folder):
         (repository / name).write_bytes(content)
     (folder / "key").write_text(KEY)
     return repository, "--key-file", folder / "key"
+
+
+def await_status(engine, text):
+    """Wait until `status` has the text: it waits only a second for a busy engine's findings."""
+    eventually(lambda: text in engine.sampan("status", check=False).stdout)
 
 
 def list_backups(engine):

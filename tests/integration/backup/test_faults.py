@@ -12,6 +12,7 @@ from pathlib import Path
 import pytest
 
 from integration.backup.scenes import (
+    await_status,
     describe_files,
     list_backups,
     make_repository,
@@ -109,7 +110,7 @@ def test_a_large_folder_waits_for_a_decision(engine, tmp_path):
     engine.docker("container", "prune", "-f")
     assert list_states(engine) == {"player": "created", "other": "running"}
     assert ([path.name for path in conf.iterdir()], media.exists()) == (["ini"], False)
-    assert "it didn't start job scan, player;" in engine.sampan("status", check=False).stdout
+    await_status(engine, "it didn't start job scan, player;")
     write_files(media, {"film": "from elsewhere"})
     assert "the restore: it has yet to start job scan, player" in refuse(engine.sampan, "backup")
     first = list_backups(engine)[-1]["ID"]
@@ -118,7 +119,7 @@ def test_a_large_folder_waits_for_a_decision(engine, tmp_path):
     [job] = engine.call("GET", "/sampan/definitions")["Jobs"]
     engine.sampan("job", "rm", "scan")
     assert not job["Paused"]
-    assert "has nothing left to start" in engine.sampan("status", check=False).stdout
+    await_status(engine, "has nothing left to start")
     assert list_states(engine)["player"] == "running"
     os.truncate(media / "film", 11 * 10**9)
     assert "./media" in refuse(engine.sampan, "backup", "--exclude", "media")

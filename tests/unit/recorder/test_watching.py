@@ -60,6 +60,25 @@ async def test_a_watch_that_fails_or_hangs_resolves_nothing(shared, monkeypatch)
         assert len(calls) == 3
 
 
+async def test_a_status_during_the_recorder_s_own_look_gets_a_new_answer(shared, monkeypatch):
+    monkeypatch.setattr(watching, "_ANSWER_S", 60)
+    findings, asked = [], asyncio.Event()
+
+    async def find():
+        found = list(findings)
+        asked.set()
+        await asyncio.sleep(0.2)
+        return found
+
+    async with open_recorder(shared) as recorder, asyncio.TaskGroup() as beside:
+        recorder.events.watches.append(ProblemWatch("releases", find))
+        beside.create_task(recorder.refresh())
+        await asked.wait()
+        findings.append(MIXED)
+        await recorder.refresh()
+        assert list(recorder.problems.open) == [MIXED.subject]
+
+
 def make_service(name):
     labels = {"com.docker.compose.project": "shop", "com.docker.compose.service": name}
     return container(f"shop-{name}-1", state=RunState(pid=1, started_ns=1), Labels=labels)
