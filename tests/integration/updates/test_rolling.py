@@ -1,5 +1,6 @@
 """`compose up --rolling`, `history` and `rollback` against a real engine."""
 
+import json
 import re
 import subprocess
 import sys
@@ -262,3 +263,23 @@ def test_down_takes_a_draining_container_along(make_site):
             assert eventually(lambda: site.ask() == ["2", "2"], 60)
             site.compose("down", "-t", "0")
             assert site.count_containers() == 0
+
+
+def test_a_healthy_version_that_listens_only_on_loopback_is_undone(file_engine, tmp_path):
+    def deploy(address):
+        web = {
+            "image": "busybox",
+            "command": f"sh -c 'echo hi >/index.html; exec httpd -f -p {address}'",
+            "ports": ["127.0.0.1::80"],
+            "healthcheck": {"test": "wget -qO- 127.0.0.1", "interval": "200ms"},
+            "stop_signal": "KILL",
+            "x-sampan": {"update": {"order": "rolling", "timeout": "4s"}},
+        }
+        (tmp_path / "deaf.yaml").write_text(json.dumps({"name": "deaf", "services": {"web": web}}))
+        words = ("compose", "-f", tmp_path / "deaf.yaml", "up", "--wait")
+        return file_engine.sampan(*words, check=False)
+
+    assert deploy("80").returncode == 0
+    assert "listens on port 80 only on loopback" in deploy("127.0.0.1:80").stderr
+    assert read_page(file_engine.docker("port", "deaf-web-1", "80").stdout.strip()) == "hi\n"
+    file_engine.remove_containers()

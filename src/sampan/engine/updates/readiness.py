@@ -119,15 +119,21 @@ class ReadinessWatch(ContainerVerb, kw_only=True):
             if container.succession or not container.state.restarting:
                 raise Conflict(exited)
             return f"{exited} and is restarting"
+        owner = self._get_network_owner(container)
+        requests = list_all_requests(self.features, owner)
+        published = {request.container_port for request in requests if request.proto == "tcp"}
+        listeners = await self.workers.run(list_tcp_listeners, container.state.pid)
+        listening = {one.port for one in listeners if not one.is_loopback}
+        missing = published.intersection(listened) - listening
+        hidden = missing.intersection(one.port for one in listeners)
+        if hidden and owner.host.NetworkMode != HOST:  # a health check would reach them
+            return f"listens on port {min(hidden)} only on loopback"
         if (health := container.state.health) is not None:
             may_be_kept = container.own_labels.get(TRASH) != "false"
             said = health.log[-1].output.strip()[-200:] if health.log and may_be_kept else ""
             lack = f"isn't healthy ({said})" if said else "isn't healthy"
             return "" if health.status == HEALTH_HEALTHY else lack
-        listening = await self.workers.run(list_listening, container.state.pid)
-        requests = list_all_requests(self.features, self._get_network_owner(container))
-        published = {request.container_port for request in requests if request.proto == "tcp"}
-        if missing := published.intersection(listened) - listening:
+        if missing:
             return f"doesn't listen on port {min(missing)}"
         return "doesn't listen on any port" if listened and not listening else ""
 
