@@ -45,12 +45,15 @@ def save_body(response: Response, target: str) -> None:
         sys.stdout.buffer.flush()
         return
     import tempfile
+    from pathlib import Path
+
+    from sampan.lib.atomicfile import is_special_file
 
     folder = os.path.dirname(target) or "."
     if not os.path.isdir(folder):
         response.close()
         raise Exit(1, f'invalid output path: directory "{folder}" does not exist')
-    if os.path.exists(target) and not os.path.isfile(target):
+    if is_special_file(Path(target)):
         with open(target, "wb") as device:
             for piece in response.chunks():
                 device.write(piece)

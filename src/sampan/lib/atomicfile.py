@@ -16,6 +16,12 @@ def write_all(descriptor: int, data: bytes | bytearray | memoryview, at: int | N
             rest, at = rest[written:], at + written
 
 
+def is_special_file(path: Path) -> bool:
+    """Return whether a rename must not replace the path: a device, a pipe, or /dev/stdout."""
+    names_descriptor = path.is_symlink() and str(path).startswith(("/dev/", "/proc/"))
+    return names_descriptor or (path.exists() and not path.is_file())
+
+
 def write_atomic(path: Path, data: bytes, *, mode: int = 0o600, durable: bool = True) -> None:
     """Replace `path` with `data`; after a crash it holds the old bytes or the new, never a part.
 

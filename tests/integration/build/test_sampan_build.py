@@ -275,3 +275,21 @@ def test_what_cannot_be_is_refused_clearly(options, message, buildkit):
     done = buildkit("FROM busybox\n", *options, check=False)
     assert done.returncode == 1
     assert message in done.stderr
+
+
+@pytest.mark.parametrize("flag", ["--iidfile", "--metadata-file"])
+def test_a_result_goes_into_a_pipe_and_a_missing_folder_is_named(buildkit, tmp_path, flag):
+    pipe = tmp_path / "pipe"
+    os.mkfifo(pipe)
+    with io.FileIO(os.open(pipe, os.O_RDONLY | os.O_NONBLOCK)) as reader:
+        buildkit("FROM busybox\n", flag, pipe)
+        assert b"sha256:" in reader.read()
+    done = buildkit("FROM busybox\n", flag, "gone/file", check=False)
+    assert done.stderr.endswith("ERROR: cannot write gone/file: No such file or directory\n")
+
+
+def test_an_image_is_saved_through_a_descriptor_s_name(engine, tmp_path):
+    with (tmp_path / "saved").open("wb") as file:
+        words = [SAMPAN, "-H", engine.host, "save", "-o", "/dev/fd/1", "busybox"]
+        subprocess.run(words, stdout=file, check=True)
+    assert tarfile.is_tarfile(tmp_path / "saved")

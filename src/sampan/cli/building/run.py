@@ -13,7 +13,8 @@ import json
 import os
 import sys
 from base64 import b64decode
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
+from pathlib import Path
 from typing import Protocol, TextIO
 
 from msgspec.structs import replace
@@ -31,8 +32,10 @@ from sampan.cli.credentials import auth_of
 from sampan.cli.hints import Mapping
 from sampan.cli.references import INDEX_KEY
 from sampan.client.buildkit.layout import write_cache_index, write_index
+from sampan.client.buildkit.results import FileSink
 from sampan.client.buildkit.session import SessionOffer
 from sampan.client.buildkit.solve import make_reference, solve
+from sampan.lib.atomicfile import is_special_file
 from sampan.lib.text.flags import Flags
 from sampan.rpc.calls import CallFailed
 from sampan.wire.buildkit.control import SolveRequest, StatusResponse
@@ -189,10 +192,10 @@ def _write_results(context: Context, flags: Flags, mode: str, answer: Mapping[st
             raise Exit(
                 1, f"ERROR: the result has no image ID: cannot write {flags.text('iidfile')}"
             )
-        _write_atomically(flags.text("iidfile"), image)
+        _write_file(flags.text("iidfile"), image)
     if flags.text("metadata-file"):
         told = {name: _read_answer(value) for name, value in sorted(answer.items())}
-        _write_atomically(flags.text("metadata-file"), json.dumps(told, indent=2) + "\n")
+        _write_file(flags.text("metadata-file"), json.dumps(told, indent=2) + "\n")
 
 
 def _read_answer(value: str) -> object:
@@ -205,12 +208,14 @@ def _read_answer(value: str) -> object:
 
 
 def _remove_if_present(path: str) -> None:
-    if path and os.path.exists(path):
+    if path and os.path.exists(path) and not is_special_file(Path(path)):
         os.unlink(path)
 
 
-def _write_atomically(path: str, text: str) -> None:
-    temporary = f"{path}.{os.urandom(5).hex()}"
-    with open(temporary, "w", encoding="utf-8") as file:
-        file.write(text)
-    os.rename(temporary, path)
+def _write_file(path: str, text: str) -> None:
+    try:
+        with closing(FileSink(os.path.join(os.curdir, path))) as sink:  # "-" is a file's name here
+            sink.write(text.encode())
+            sink.commit()
+    except OSError as error:
+        raise Exit(1, f"ERROR: cannot write {path}: {error.strerror}") from error

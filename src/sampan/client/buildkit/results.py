@@ -9,9 +9,10 @@ import shutil
 import stat
 from collections.abc import Sequence
 from contextlib import suppress
+from pathlib import Path
 
 from sampan.errors import InvalidArgument
-from sampan.lib.atomicfile import write_all
+from sampan.lib.atomicfile import is_special_file, write_all
 from sampan.lib.tar.reader import TarEntry, TarKind
 from sampan.store.trees.members import strict_parts
 
@@ -170,19 +171,20 @@ class DirectorySink:
 
 
 class FileSink:
-    """One file that appears when it is whole; "-" is standard output. A device or a pipe is
-    written to directly."""
+    """One file that appears when it is whole; "-" is standard output. A device, a pipe or a link
+    is written to directly."""
 
     def __init__(self, path: str) -> None:
         self._path = path
         self._temporary = ""
         if path == "-":
             self._descriptor = os.dup(1)
-        elif os.path.exists(path) and not os.path.isfile(path):
-            self._descriptor = os.open(path, os.O_WRONLY | os.O_CLOEXEC)
+        elif os.path.islink(path) or is_special_file(Path(path)):
+            self._descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o644)
         else:
+            mode = os.stat(path).st_mode & 0o777 if os.path.exists(path) else 0o644
             self._temporary = f"{path}.{os.urandom(5).hex()}"
-            self._descriptor = os.open(self._temporary, _FILE, 0o644)
+            self._descriptor = os.open(self._temporary, _FILE, mode)
 
     def write(self, data: bytes) -> None:
         write_all(self._descriptor, data)

@@ -90,3 +90,16 @@ def test_what_was_there_besides_goes_away(sink, tmp_path):
     sink.clear()
     assert [path.name for path in out.rglob("*")] == ["kept", "new"]
     assert (tmp_path / "outside").exists()
+
+
+@pytest.mark.parametrize("name", ["private", "link"])
+def test_a_file_that_is_written_anew_keeps_its_mode_and_its_link(tmp_path, name):
+    private = tmp_path / "private"
+    private.write_text("a longer text")
+    private.chmod(0o600)
+    (tmp_path / "link").symlink_to(private)
+    sink = FileSink(str(tmp_path / name))
+    sink.write(b"new")
+    sink.commit()
+    sink.close()
+    assert (private.read_text(), private.stat().st_mode & 0o777) == ("new", 0o600)
