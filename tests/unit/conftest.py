@@ -9,8 +9,13 @@ from hypothesis import HealthCheck, settings
 from support.coroutines import pytest_pyfunc_call  # noqa: F401 - a hook
 
 # No property test fails because the machine is busy, or by what an earlier run has stored.
+# Where CI is set, Hypothesis would begin with another profile, which takes no seed.
 settings.register_profile(
-    "untimed", deadline=None, database=None, suppress_health_check=[HealthCheck.too_slow]
+    "untimed",
+    parent=settings.get_profile("default"),
+    deadline=None,
+    database=None,
+    suppress_health_check=[HealthCheck.too_slow],
 )
 settings.load_profile("untimed")
 

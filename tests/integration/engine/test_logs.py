@@ -39,10 +39,13 @@ def collect(receiver, count):
 
 def test_a_log_is_bounded_and_compressed_without_being_asked(engine, docker):
     script = "yes 0123456789012345678901234567890123456789 | head -n 600000"
-    docker("run", "--name", "big", BUSYBOX, "sh", "-c", f"{script} > /dev/stderr")
-    sizes = {path.name[64:]: path.stat().st_size for path in home(engine, "big").glob("*-json*")}
-    assert set(sizes) == {"-json.log", "-json.log.1.gz", "-json.log.2.gz"}
-    assert max(sizes.values()) < 10_001_000
+    # the container stays, since its end doesn't wait for a slow compression
+    docker("run", "-d", "--name", "big", BUSYBOX, "sh", "-c", f"{script}; echo end; sleep 999")
+    eventually(lambda: docker("logs", "--tail", "1", "big").stdout == "end\n")
+    folder = home(engine, "big")
+    endings = {"-json.log", "-json.log.1.gz", "-json.log.2.gz"}
+    eventually(lambda: {path.name[64:] for path in folder.glob("*-json*")} == endings)
+    assert max(path.stat().st_size for path in folder.glob("*-json*")) < 10_001_000
     assert engine.inspect("big")["HostConfig"]["LogConfig"] == {"Type": "json-file", "Config": {}}
 
 
