@@ -11,18 +11,16 @@ import pytest
 from acceptance.manual.machines import open_world
 from acceptance.manual.transcripts import Step, matches, read_steps
 from integration.harness import ROOT
-from support.turns import choose_by_turn
 
 GUIDES = [
     str(path.relative_to(ROOT))
     for path in (ROOT / "README.md", *sorted((ROOT / "docs/guides").glob("*.md")))
     if "```console" in path.read_text()
 ]
-TURNS = [["docs/start.md"], *(GUIDES[first::4] for first in range(4))]
-CHOSEN = [page for turn in choose_by_turn(TURNS, "guides") for page in turn]
 
 
-@pytest.mark.parametrize("name", CHOSEN)
+@pytest.mark.tour
+@pytest.mark.parametrize("name", ["docs/start.md", *GUIDES])
 def test_commands_print_what_the_page_shows(name, tmp_path):
     page = (ROOT / name).read_text()
     steps = read_steps(page)

@@ -10,7 +10,7 @@ import pytest
 from runner.changed import find_tests
 from runner.common_run import take_files
 from runner.reports import summarise
-from runner.tours import TURNS, waits_for_its_turn
+from runner.tours import TURNS, list_turns, waits_for_its_turn
 
 TESTS = Path(__file__).parents[1]
 
@@ -112,13 +112,20 @@ def test_each_tour_exists_and_has_one_turn():
         file, _, test = tour.partition("::")
         assert (TESTS / file).exists()
         assert not test or f"def {test.partition('[')[0]}(" in (TESTS / file).read_text()
-        taken = [not waits_for_its_turn(f"tests/{tour}", turn) for turn in range(len(TURNS))]
-        assert taken.count(True) == 1, tour
+        assert len(list_turns(tour)) == 1, tour
+
+
+@pytest.mark.parametrize(("marks", "count"), [([], len(TURNS)), (["tour"], 1)])
+def test_a_single_test_runs_in_each_turn_unless_it_is_marked_as_a_tour(request, marks, count):
+    for mark in marks:
+        request.node.add_marker(mark)
+    taken = [not waits_for_its_turn(request.node, turn) for turn in range(len(TURNS))]
+    assert taken.count(True) == count
 
 
 @pytest.mark.parametrize(
     ("flags", "said"),
-    [([], "2 passed"), (["--turn=4"], "2 passed"), (["--turn=5"], "1 passed, 1 deselected")],
+    [([], "2 passed"), (["--turn=8"], "2 passed"), (["--turn=9"], "1 passed, 1 deselected")],
 )
 def test_a_tour_waits_for_its_turn_and_its_guard_does_not(tmp_path, flags, said):
     file = tmp_path / "tests" / TURNS[0][0]

@@ -7,7 +7,7 @@ What shares an engine or a lab stays together: a file, or a folder of TOGETHER; 
 `--taken` has an empty file for each such group. A process imports only the files that it takes, and
 has a report of its own. Long groups come first, so that all processes end at about the same time.
 They wait a lot, so one process in five begins with the unit tests, which use the idle processor.
-With `--turn`, the tours of other turns are left out, but for their tests that are marked `guard`.
+With `--turn`, the tours of other turns are left out (tours.py).
 """
 
 import gc
@@ -58,8 +58,7 @@ def pytest_make_collect_report(collector):
 def pytest_collection_modifyitems(config, items):
     if config.option.turn is None:
         return
-    toured = (item for item in items if waits_for_its_turn(item.nodeid, config.option.turn))
-    waiting = [item for item in toured if not item.get_closest_marker("guard")]
+    waiting = [item for item in items if waits_for_its_turn(item, config.option.turn)]
     config.hook.pytest_deselected(items=waiting)
     items[:] = [item for item in items if item not in waiting]
 

@@ -19,7 +19,7 @@ def has_turn(choice: Choice, choices: Sequence[Choice], key: str) -> bool:
     """Return whether this run takes `choice` for `key`, which takes one of `choices` per run."""
     if _NUMBER is None:
         return True
-    # by chance, or a tour that has every fourth turn would always get the same choice
+    # by chance, or a tour that has every eighth turn would always get the same choice
     return random.Random(f"{_NUMBER} {key}").choice(choices) == choice
 
 

@@ -137,6 +137,7 @@ def test_a_file_that_is_deleted_while_restic_reads_is_no_lack(engine, tmp_path):
     assert done.returncode == 0, done.stderr
 
 
+@pytest.mark.tour
 def test_a_file_is_found_by_date_and_by_the_names_that_the_owner_knows(engine, tmp_path):
     labels = {"org.sampan.backup.dump": "echo rows"}
     service = {**IDLE, "volumes": ["uploads:/data", "./conf:/etc/app"], "labels": labels}
@@ -190,6 +191,7 @@ def test_a_key_works_as_windows_saves_it(engine, tmp_path):
         engine.sampan("backup", "ls", "--key-file", "-", stdin=content)
 
 
+@pytest.mark.tour
 @pytest.mark.parametrize("client", ["sampan", "docker"])
 def test_all_files_of_a_project_come_back(engine, tmp_path, client):
     shop = tmp_path / "shop"
@@ -216,6 +218,7 @@ def test_all_files_of_a_project_come_back(engine, tmp_path, client):
     assert {name: (shop / name).read_text() for name in files} == files
 
 
+@pytest.mark.tour
 def test_tasks_and_containers_that_remove_themselves_are_dumped(engine):
     dump = ("--stop-signal=KILL", "--network=none", "-lorg.sampan.backup.dump=echo rows")
     task = ("-lcom.docker.swarm.task.id=abc", "-lcom.docker.swarm.service.name=shop_db")

@@ -2,6 +2,8 @@
 
 import os
 
+import pytest
+
 from support.tarballs import make_tar
 
 DOCKERFILE = """\
@@ -31,6 +33,7 @@ def lay_out(folder):
     return folder
 
 
+@pytest.mark.tour
 def test_two_daemons_give_one_digest(engine, other_engine, shown, tmp_path, monkeypatch):
     engine.docker("save", "-o", tmp_path / "base.tar", "busybox")
     other_engine.docker("load", "-i", tmp_path / "base.tar")

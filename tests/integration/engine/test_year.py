@@ -38,5 +38,6 @@ def test_no_law_breaks_while_an_owner_and_the_night_use_all_features(capsys):
     assert outcome.figures["steps"] == STEPS
 
 
+@pytest.mark.tour
 def test_steps_that_once_broke_a_law_hold_it():
     assert replay(FOUND).faults == []

@@ -99,6 +99,7 @@ async def test_promotion_and_demotion_follow_the_spec(nodes):
     await until(lambda: one._member.role == "manager" and one.is_ready)
 
 
+@pytest.mark.tour
 async def test_the_root_is_rotated_under_way(nodes):
     one, _, _ = await nodes.three()
     before = one.cluster()
@@ -180,6 +181,7 @@ async def test_nobody_at_the_address_to_join_at(nodes):
     assert nodes.nodes["lost"].standing().LocalNodeState == "inactive"
 
 
+@pytest.mark.tour
 async def test_nodes_that_speak_ipv6(nodes):
     one = nodes.new("one")
     at = f"[::1]:{nodes.ports['one']}"

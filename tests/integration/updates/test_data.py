@@ -84,6 +84,7 @@ def test_a_failed_migration_of_sqlite_is_set_back_also_after_kills(engine, tmp_p
     assert migrations.kill_in_sqlite_migrations(shop, 2, seed=0).faults == []
 
 
+@pytest.mark.tour
 def test_rollback_with_data_undoes_migrations_of_postgresql(engine, tmp_path):
     shop = migrations.Shop(engine, tmp_path, postgres=True, data="./data")
     shop.begin()
@@ -141,6 +142,7 @@ def test_the_result_says_when_the_old_version_stays_down(engine, tmp_path):
     assert "THE SERVICE IS DOWN, as the old container exited with status 1" in said
 
 
+@pytest.mark.tour
 def test_a_start_period_outlasts_the_timeout_and_a_killed_daemon(engine, tmp_path):
     site = Writer(engine, tmp_path, check="start_period: 10m", update="timeout: 1ms")
     with site.hold():
@@ -199,6 +201,7 @@ def test_a_removal_during_an_update_sets_the_data_back(engine, tmp_path):
     assert site.count_containers() == 0
 
 
+@pytest.mark.tour
 def test_networks_outlast_the_pause_of_an_update_and_that_of_a_restart(engine, tmp_path):
     site = Writer(engine, tmp_path)
     engine.docker("network", "create", "looping")

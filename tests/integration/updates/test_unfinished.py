@@ -76,6 +76,7 @@ def run_lone(engine, name, image, *more, monitor="300ms"):
     engine.docker("run", "-d", "--name", name, *flags, image, "sh", "/main")
 
 
+@pytest.mark.tour
 def test_a_mixed_project_stays_a_problem_until_its_command_is_run(engine, registry, tmp_path):
     start_shop(engine, registry, tmp_path)
     registry.release("shop:1.2.0", "two", MAIN.format("two", "web"))
@@ -140,6 +141,7 @@ def test_a_rollback_with_data_after_a_plain_one_stays_with_the_old_version(engin
     assert list_updates(engine)["app"]["Status"].endswith("it was rolled back")
 
 
+@pytest.mark.tour
 def test_the_way_back_and_the_bans_follow_a_rename(engine, registry):
     image = registry.release("wiki:latest", "one")
     run_lone(engine, "web", image)
