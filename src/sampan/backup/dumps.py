@@ -28,6 +28,7 @@ from sampan.wire.stdcopy import Demultiplexer, Stream
 
 _NOTE = "dump.json"
 _SLOT = r"(\d+|[0-9a-z]{25})"  # a global service has the node's id there
+_LATE_S = 10  # a dump that begins this long after its limit is still found and ended
 _ROUNDS = 20  # of ending a dump's last descendants, before its first process
 
 # `get` sets `value` to the first of the variables that is set, or to the file that NAME_FILE names.
@@ -143,7 +144,8 @@ def read_dump(
     timer, end = threading.Timer(limit_s, raw.stream.abort), time.monotonic() + limit_s
     timer.start()
     try:
-        while not (found := inspect()).Pid and found.ExitCode is None and timer.is_alive():
+        latest = end + _LATE_S
+        while not (found := inspect()).Pid and found.ExitCode is None and time.monotonic() < latest:
             time.sleep(0.01)  # the engine answers before the process is there
         if tick := found.Pid and read_start_tick(found.Pid):
             write_record(work / _NOTE, [found.Pid, tick])

@@ -1,10 +1,13 @@
 """The presets find the usual images' passwords, and never make one an argument."""
 
+import signal
 import subprocess
+import threading
+from unittest.mock import Mock
 
 import pytest
 
-from sampan.backup.dumps import plan_passing_dumps, render_command
+from sampan.backup.dumps import DumpFailed, plan_passing_dumps, read_dump, render_command
 from sampan.engine.backups.sources import DataUser
 from sampan.lib.labels import BACKUP, BACKUP_DUMP
 from support.programs import write_script
@@ -55,3 +58,15 @@ def test_a_pipe_fails_if_its_first_program_does(shell, status):
 def test_a_passing_container_is_dumped_unless_it_is_left_out(labels, dumped):
     user = DataUser("db", {BACKUP_DUMP: "postgres", **labels}, [], is_passing=True, is_running=True)
     assert list(plan_passing_dumps([user])) == dumped
+
+
+def test_a_dump_that_begins_after_its_limit_is_ended(tmp_path):
+    client, aborted = Mock(), threading.Event()
+    client.post.return_value = {"Id": "late"}
+    client.hijack.return_value = Mock(early=b"", stream=Mock(abort=aborted.set, recv=lambda _: b""))
+    with subprocess.Popen(["sleep", "20"]) as dump:
+        pids = iter([0, 0, 0, dump.pid])
+        client.get = lambda _: aborted.wait() and {"Pid": next(pids), "ProcessConfig": {}}
+        with pytest.raises(DumpFailed, match="didn't end within"):
+            list(read_dump(client, "db", "postgres", tmp_path, "1ms"))
+    assert dump.returncode == -signal.SIGKILL

@@ -4,6 +4,7 @@ One thread reads the event stream and fills a queue. `listen` opens the stream b
 started, so that nothing is missed.
 """
 
+from collections.abc import Collection
 from queue import Empty, SimpleQueue
 from threading import Thread
 
@@ -84,6 +85,14 @@ class ProjectMonitor:
             return None
         if found.failure is not None:
             raise found.failure
+        return found
+
+    def take_after_ends(self, ended: Collection[str], grace_s: float) -> ContainerChange | None:
+        """Return the next change while nothing runs, or None if the `ended` containers stay so."""
+        found = self.take_next(grace_s)
+        # an inspection waits for a start that is under way
+        if found is None and not all(has_ended_for_good(self._api, one) for one in ended):
+            return self.take_next(grace_s)
         return found
 
     def close(self) -> None:

@@ -4,7 +4,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from sampan.compose.apply.monitor import STARTED, ProjectMonitor
+from sampan.compose.apply.monitor import STARTED, ContainerChange, ProjectMonitor
 from sampan.errors import Unavailable
 
 
@@ -16,3 +16,14 @@ def test_the_end_of_the_events_ends_the_wait():
     assert monitor.take_next(10).kind == STARTED
     with pytest.raises(Unavailable, match="the daemon closed the connection"):
         monitor.take_next(10)
+
+
+def test_a_start_that_takes_longer_than_the_grace_is_awaited():
+    def inspect(container):
+        if container == "slow":
+            monitor.queue.put(ContainerChange(kind=STARTED, container=container))
+        return {"State": {"Running": container == "slow"}}
+
+    monitor = ProjectMonitor(Mock(inspect_container=inspect), "shop")
+    assert monitor.take_after_ends(["stopped"], 0.01) is None
+    assert monitor.take_after_ends(["stopped", "slow"], 0.01).container == "slow"

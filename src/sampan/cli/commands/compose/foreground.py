@@ -189,7 +189,10 @@ class Foreground:
     def _wait(self) -> None:
         """Handle events until no watched container runs, or an exit aborts the command."""
         while True:
-            happening = self._monitor.take_next(None if self._live else GRACE_S)
+            if self._live:
+                happening = self._monitor.take_next(None)
+            else:
+                happening = self._monitor.take_after_ends(self._ends, GRACE_S)
             if happening is None:
                 return
             if happening.kind == STARTED:

@@ -53,7 +53,10 @@ class Follower:
     def _watch(self, services: set[str]) -> None:
         """Handle the starts and exits of the services' containers until none runs."""
         while True:
-            happening = self._monitor.take_next(None if self._live else GRACE_S)
+            if self._live:
+                happening = self._monitor.take_next(None)
+            else:
+                happening = self._monitor.take_after_ends(self._ends, GRACE_S)
             if happening is None:
                 return
             if services and happening.service not in services:
