@@ -2,7 +2,8 @@
 
 As a program, this module loads the modules of one verb and answers each line of its input:
 a command by the pid of a fork that runs it, a pid by that fork's exit status. A fork has the
-caller's environment and folder, but the namespaces and limits that the first caller had.
+caller's environment and folder, but the namespaces and limits that the first caller had. A daemon
+of another machine enters that machine's namespaces.
 """
 
 import atexit
@@ -13,6 +14,7 @@ import json
 import os
 import select
 import signal
+import socket
 import subprocess
 import sys
 import threading
@@ -36,7 +38,8 @@ _MODULES = {
     "build": ("sampan.cli.building.run",),
     "job": ("sampan.cli.commands.jobs",),
 }
-_started = set()
+_CLONE_NEWUTS = 0x4000000
+_started = {"daemon", "hub"}  # their real starts have tests of their own
 _asking = threading.Lock()
 
 
@@ -47,6 +50,14 @@ def launch(words, log, *, may_fork=True):
         return Fork(words, [os.devnull, log, log], Path.cwd(), os.environ)
     with log.open("ab") as out:
         return subprocess.Popen(words, stdin=subprocess.DEVNULL, stdout=out, stderr=out)
+
+
+def fork_elsewhere(words, log, namespaces, *, hostname="", **variables):
+    """Fork `sampan daemon` into other namespaces; return None if it must be the real program."""
+    words = [str(word) for word in words]
+    if not _choose_fork(words):
+        return None
+    return Fork(words, [os.devnull, log, log], "/", os.environ | variables, (namespaces, hostname))
 
 
 def run_client(words, environment, *, stdin=b"", folder=None, timeout=None):
@@ -65,7 +76,7 @@ def run_client(words, environment, *, stdin=b"", folder=None, timeout=None):
 def _choose_fork(words):
     """Return whether a fork may run the command.
 
-    The first of each verb is the real program, and so are all that a script starts to measure them.
+    The first of each client's verb is the real program, and so is all that a script starts.
     """
     verb = "".join(words[1:2])
     if words[0] != str(SAMPAN) or verb not in _MODULES or "PYTEST_CURRENT_TEST" not in os.environ:
@@ -88,9 +99,9 @@ def _run_fork(words, environment, folder, timeout):
 class Fork:
     """A forked program, with the methods of a `Popen`."""
 
-    def __init__(self, args, streams, folder, environment):
+    def __init__(self, args, streams, folder, environment, machine=None):
         self.args, self.returncode = args, None
-        self.pid = self._ask([args, streams, folder, dict(environment)])
+        self.pid = self._ask([args, streams, folder, dict(environment), machine])
 
     def _ask(self, request):
         with _asking:
@@ -131,7 +142,18 @@ def _start_parent(kind):
     return parent
 
 
-def _become(words, streams, folder, environment):
+def _enter(namespaces, hostname):
+    for path in namespaces:
+        with Path(path).open("rb") as namespace:
+            libc.setns(namespace.fileno(), 0)
+    if hostname:
+        libc.unshare(_CLONE_NEWUTS)
+        socket.sethostname(hostname)
+
+
+def _become(words, streams, folder, environment, machine):
+    if machine:
+        _enter(*machine)
     signal.signal(signal.SIGINT, signal.default_int_handler)
     for number, path in enumerate(streams):
         with Path(path).open("ab" if number else "rb") as file:

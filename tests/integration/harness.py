@@ -137,7 +137,7 @@ class Engine:
         words += ["-H", self.host, "--log-level", "debug", *self.options]
         if self.is_on_host and (pool := os.environ.get("SAMPAN_TEST_POOL")):  # see common_run.py
             words += ["--default-address-pool", pool]
-        self.process = launch(words, self.log, may_fork=self.may_fork)
+        self.process = self._launch(words)
         deadline = time.monotonic() + _DAEMON_S
         try:
             while not self._answers():
@@ -153,6 +153,9 @@ class Engine:
             raise
         self.has_run = True
         _STARTED.add(self)
+
+    def _launch(self, words):
+        return launch(words, self.log, may_fork=self.may_fork)
 
     def _answers(self) -> bool:
         with socket.socket(socket.AF_UNIX) as client, suppress(OSError):

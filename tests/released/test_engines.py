@@ -6,6 +6,7 @@ from contextlib import suppress
 
 import pytest
 
+from integration.backup.scenes import make_repository
 from integration.harness import SAMPAN, Engine, eventually, read_page
 from released.versions import RELEASES, find_program
 from support.ports import find_free_port
@@ -147,7 +148,7 @@ def test_backups_trash_snapshots_jobs_and_history_of_a_release_are_there(commit,
         for name in ("saved", "removed"):
             engine.write_volume(name, "first")
         engine.start_idle("user", "-v", "saved:/data", "-e", "WORD=kept", "--stop-signal", "KILL")
-        old("backup", "--to", tmp_path / "repository", "--schedule", "off", timeout=200)
+        old("backup", "--to", *make_repository(tmp_path), "--schedule", "off", timeout=200)
         old("volume", "snapshot", "saved", "before")
         old("volume", "rm", "removed")
         old("job", "create", "--schedule", "30 3 1 1 *", "nightly", "busybox", "echo", "ran")

@@ -10,6 +10,7 @@ import subprocess
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
+from integration.forks import fork_elsewhere
 from integration.harness import PATIENCE, SAMPAN, Engine
 from integration.network.arena import Outside, Place, close_sockets
 from sampan.linux import namespaces
@@ -70,6 +71,12 @@ class Server(Engine):
             self.home / "sampan",
             f'PATH={PATH} exec {shlex.join([*self.entering, *self.command])} "$@"',
         )
+
+    def _launch(self, words):
+        spaces = [self.root.parent / "ns/net", self.root.parent / "ns/mnt"]
+        inside = [*self.command, *words[1:]]
+        fork = self.may_fork and fork_elsewhere(inside, self.log, spaces, PATH=PATH)
+        return fork or super()._launch(words)
 
     def change_command(self, command):
         """Restart the daemon as another program, as an upgrade does."""

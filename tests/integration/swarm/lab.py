@@ -14,7 +14,6 @@ import shutil
 import signal
 import socket
 import subprocess
-import sys
 import tempfile
 import time
 from collections.abc import Callable, Sequence
@@ -24,6 +23,7 @@ from ipaddress import IPv4Interface, ip_network
 from pathlib import Path
 from typing import Self, TypeVar
 
+from integration.forks import SAMPAN, Fork, fork_elsewhere
 from sampan.linux import namespaces
 from sampan.linux.net import rtmessages, rtroutes
 from sampan.linux.net.netlink import Netlink
@@ -31,7 +31,6 @@ from sampan.linux.sysctl import ensure_sysctl
 from support.programs import program
 
 SUBNET = "10.99.0.0/24"
-SAMPAN = Path(sys.executable).parent / "sampan"
 _LOOPBACK = 1
 _ANSWER_S = 60
 
@@ -125,26 +124,11 @@ class LabNode:
         self.socket = self.home / "s.sock"
         self.host = f"unix://{self.socket}"
         self.log = self.home / "daemon.log"
-        self.process: subprocess.Popen[bytes] | None = None
+        self.process: subprocess.Popen[bytes] | Fork | None = None
 
     def start(self) -> None:
         """Start the daemon and wait until it answers."""
-        with self.log.open("ab") as out:
-            self.process = subprocess.Popen(
-                [
-                    *("nsenter", f"--net={self.netns}", "--"),
-                    *("unshare", "--uts", "--", "sh", "-c", 'hostname "$0" && exec "$@"'),
-                    *(self.name, self.program, "daemon"),
-                    *("--data-root", self.data_root, "--exec-root", self.home / "exec"),
-                    *("--pidfile", self.home / "pid", "-H", self.host, "--log-level", "debug"),
-                    *("--insecure-registry", SUBNET),  # one that a test runs in the lab
-                    *self._options,
-                ],
-                stdout=out,
-                stderr=out,
-                stdin=subprocess.DEVNULL,
-                start_new_session=True,
-            )
+        self.process = self._launch()
         deadline = time.monotonic() + _ANSWER_S
         while not self.answers():
             if self.process.poll() is not None:
@@ -152,6 +136,22 @@ class LabNode:
             if time.monotonic() > deadline:
                 raise TimeoutError(f"{self.name} does not answer")
             time.sleep(0.05)
+
+    def _launch(self):
+        words = [
+            *(self.program, "daemon"),
+            *("--data-root", self.data_root, "--exec-root", self.home / "exec"),
+            *("--pidfile", self.home / "pid", "-H", self.host, "--log-level", "debug"),
+            *("--insecure-registry", SUBNET),  # one that a test runs in the lab
+            *self._options,
+        ]
+        if fork := fork_elsewhere(words, self.log, [self.netns], hostname=self.name):
+            return fork
+        entering = ["nsenter", f"--net={self.netns}", "--", "unshare", "--uts", "--"]
+        naming = ["sh", "-c", 'hostname "$0" && exec "$@"', self.name]
+        with self.log.open("ab") as out:
+            streams = {"stdin": subprocess.DEVNULL, "stdout": out, "stderr": out}
+            return subprocess.Popen([*entering, *naming, *words], **streams, start_new_session=True)
 
     def answers(self) -> bool:
         with socket.socket(socket.AF_UNIX) as client, suppress(OSError):
