@@ -7,6 +7,7 @@ import os
 import stat
 import subprocess
 import tempfile
+import time
 from contextlib import contextmanager
 from functools import cache
 from pathlib import Path
@@ -69,6 +70,11 @@ def make_repository(folder):
         (repository / name).write_bytes(content)
     (folder / "key").write_text(KEY)
     return repository, "--key-file", folder / "key"
+
+
+def choose_far_schedule():
+    """Return a daily schedule that isn't due during a test."""
+    return f"0 {(time.localtime().tm_hour + 12) % 24} * * *"
 
 
 def await_status(engine, text):

@@ -18,10 +18,12 @@ from pathlib import Path
 
 import pytest
 
-from integration.backup.scenes import cheapen_key
+from integration.backup.scenes import cheapen_key, choose_far_schedule
 from integration.engine.scenes import list_events
 from integration.harness import running_engine
 from integration.killing import kill, wait_until
+from integration.points.holds import running_with_points
+from sampan.lib.concurrency.points import StoppingPoint
 
 pytestmark = pytest.mark.timeout(600)
 
@@ -47,7 +49,8 @@ LIST = "cd /one; stat -c '%N %u:%g %a %h' . hard soft a* a*/b a*/b/file; cat har
 
 
 class Shop:
-    def __init__(self, engine, folder):
+    def __init__(self, engine, folder, points=None):
+        self.points = points
         self.engine, self.project, self.repository = engine, folder / "shop", folder / "repository"
         self.key, self.home = folder / "key", engine.home / "data/backup"
         (self.project / "conf").mkdir(parents=True)
@@ -56,7 +59,8 @@ class Shop:
         (self.project / "conf/count.sh").write_text(COUNT)
         engine.sampan("compose", "-f", self.project / "compose.yaml", "up", "-d")
         self.files = self.run(f"{FILL}; {LIST}")
-        self.first = engine.sampan("backup", "--to", self.repository, timeout=200).stdout
+        words = ("backup", "--to", self.repository, "--schedule", choose_far_schedule())
+        self.first = engine.sampan(*words, timeout=200).stdout
         self.key.write_text(re.search(r"^    (\S+)$", self.first, re.MULTILINE)[1] + "\n")
         cheapen_key(self.repository, self.key.read_text().strip())
 
@@ -93,17 +97,12 @@ class Shop:
 
     def stop_job_in_pause(self):
         """Start a backup, and stop its job while the project is paused; return client and job."""
-        client, job = self.start("backup"), []
-
-        def is_caught():
-            if not self.is_frozen():
-                return False
-            os.kill(pid := self.find_job(), signal.SIGSTOP)
-            job.append(pid)
-            return True
-
-        wait_until(is_caught, "nothing is paused", 200)
-        return client, job[0]
+        with self.points.hold(StoppingPoint.HELD_STILL) as hold:
+            client = self.start("backup")
+            wait_until(hold.is_reached, "nothing is paused", 200)
+            os.kill(job := self.find_job(), signal.SIGSTOP)
+        assert self.is_frozen()
+        return client, job
 
     def is_frozen(self):
         with closing(sqlite3.connect(self.engine.home / "data/sampan.db")) as database:
@@ -120,8 +119,9 @@ class Shop:
 
 
 @pytest.fixture(scope="module")
-def shop(file_engine, tmp_path_factory):
-    return Shop(file_engine, tmp_path_factory.mktemp("backup"))
+def shop(tmp_path_factory):
+    with running_with_points() as (engine, points):
+        yield Shop(engine, tmp_path_factory.mktemp("backup"), points)
 
 
 @pytest.fixture
@@ -200,22 +200,21 @@ def test_a_kill_leaves_nothing_paused(shop, victim):
     wait_until(lambda: not shop.is_frozen(), "it stays paused")
     shop.check_counting()
     wait_until(lambda: not Path(f"/proc/{job}/cwd").exists(), "the job goes on")
-    assert shop.read_state()["failure"]
+    wait_until(lambda: shop.read_state()["failure"], "no failure is stored")
 
 
 def test_the_restore_test_stays_apart_and_is_cleaned_up_after_a_kill(shop):
-    before, answers = shop.list_objects(), []
-    client = shop.start("backup", "test")
-
-    def is_there():  # by the API: the copy may be gone before a client has started
-        answers[:] = shop.engine.request("GET", "/containers/sampan-restore-test-shop-app-1/json")
-        return answers[0] == 200
-
-    wait_until((shop.engine.home / "data/volumes/sampan-restore-test-shop_two").exists, "no copy")
-    wait_until(is_there, "no copy", 200)
-    shop.engine.restart()
+    before = shop.list_objects()
+    with shop.points.hold(StoppingPoint.STARTING) as hold:
+        client = shop.start("backup", "test")
+        wait_until(hold.is_reached, "no copy", 200)
+        found = shop.engine.inspect("sampan-restore-test-shop-app-1")
+        os.kill(job := shop.find_job(), signal.SIGSTOP)  # or it would remove the copy
+    shop.engine.wait_for(found["Id"], "running")
+    kill(shop.engine)
+    os.kill(job, signal.SIGCONT)
+    shop.engine.start()
     client.join()
-    found = json.loads(answers[1])
     assert not found["HostConfig"]["PortBindings"]
     assert list(found["NetworkSettings"]["Networks"]) == ["sampan-restore-test-shop_default"]
     assert all(re.search("restore-test|backup/work", one["Source"]) for one in found["Mounts"])

@@ -280,7 +280,7 @@ def test_the_restore_test_notices_a_database_that_is_not_in_its_volume(engine):
 
 @pytest.mark.tour
 def test_only_clients_that_ask_get_progress(engine):
-    engine.start_idle("db", "-l", "org.sampan.backup.dump=echo a; sleep 1.2; echo b")
+    engine.start_idle("db", "-l", "org.sampan.backup.dump=sleep 1.2; echo a b")
     for wish in ({"progress": True}, {}):
         lines = engine.request("POST", "/backups/save", wish)[1].splitlines()
         assert json.loads(lines[0])["text"].endswith("] Dumping db")

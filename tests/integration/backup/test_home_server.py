@@ -137,7 +137,6 @@ def test_a_file_that_is_deleted_while_restic_reads_is_no_lack(engine, tmp_path):
     assert done.returncode == 0, done.stderr
 
 
-@pytest.mark.tour
 def test_a_file_is_found_by_date_and_by_the_names_that_the_owner_knows(engine, tmp_path):
     labels = {"org.sampan.backup.dump": "echo rows"}
     service = {**IDLE, "volumes": ["uploads:/data", "./conf:/etc/app"], "labels": labels}

@@ -77,7 +77,7 @@ SERVERS = {
 LARGE = {"mysql": "mysql", "mongodb": "mongo"}  # their images come from conda-forge
 CHOSEN = [
     pytest.param(kind, marks=[needs_conda] if kind in LARGE else [])
-    for kind in choose_by_turn(["postgres", "mariadb", "sqlite"], "dumps", slow=list(LARGE))
+    for kind in choose_by_turn(["mariadb", "sqlite"], "dumps", slow=list(LARGE))
 ]
 
 
@@ -93,7 +93,7 @@ def run_manual(engine, folder, kind):
     )
 
 
-@pytest.mark.parametrize("kind", CHOSEN)
+@pytest.mark.parametrize("kind", [pytest.param("postgres", marks=pytest.mark.guard), *CHOSEN])
 def test_a_dump_loads_back_without_doubled_rows(engine, tmp_path, kind):
     server = SERVERS[kind]
     fill, damage, read = server.statements

@@ -33,8 +33,9 @@ async def test_programs_in_a_result(engine):
         )
         assert (out, err) == (b"made\nhere\n", b"no\n")
         assert (ended.Code, ended.Error.message) == (7, "exit code: 7")
-        await build.begin("sh", "-c", "trap 'echo hup; exit' HUP; sleep 30 & wait", name="t")
-        await asyncio.sleep(0.3)
+        script = "trap 'echo hup; exit' HUP; echo ready; while :; do sleep 0.1; done"
+        await build.begin("sh", "-c", script, name="t")
+        assert (await build.hear()).File.Data == b"ready\n"
         await build.say("t", Signal=wire.SignalMessage("HUP"))
         assert (await build.end())[0] == b"hup\n"
         _, _, ended = await build.run("/nosuch", name="none")
@@ -50,9 +51,10 @@ async def test_programs_in_a_result(engine):
 async def test_a_terminal(engine):
     async with driving(engine) as build:
         await build.container(Network=2)
-        await build.begin("sh", "-c", "read x; stty size; tty; ls /sys/class/net", Tty=True)
+        sized = "until stty size 2>&1 | grep -q '33 77'; do sleep 0.02; done"
+        script = f"read x; {sized}; stty size; tty; ls /sys/class/net"
+        await build.begin("sh", "-c", script, Tty=True)
         await build.say("p", Resize=wire.ResizeMessage(33, 77))
-        await asyncio.sleep(0.3)
         await build.say("p", File=wire.FdMessage(0, Data=b"\n"))
         out, _, _ = await build.end()
         assert out.split() == [b"33", b"77", b"/dev/pts/0", b"lo"]

@@ -5,6 +5,7 @@ import json
 import os
 import pty
 import re
+import signal
 import subprocess
 import tarfile
 import urllib.request
@@ -14,7 +15,8 @@ from pathlib import Path
 
 import pytest
 
-from integration.harness import SAMPAN
+from integration.build.remains import processes
+from integration.harness import SAMPAN, eventually
 from integration.registry.registry_parts import Server
 from support.tarballs import make_tar
 
@@ -133,12 +135,16 @@ def test_raw_json(buildkit):
 
 
 def test_a_terminal_gets_the_live_display(engine, put):
-    context = put("FROM busybox\nRUN echo from within; sleep 0.5\n")
+    context = put("FROM busybox\nRUN echo from within; sleep 6433 || true\n")
     words = [SAMPAN, "-H", engine.host, "build", "--no-cache", context]
     ours, theirs = pty.openpty()
     process = subprocess.Popen(words, stdin=subprocess.DEVNULL, stdout=theirs, stderr=theirs)
     os.close(theirs)
     said = b""
+    while b"=> => # from within" not in said:  # while it runs
+        said += os.read(ours, 65536)
+    (sleeper,) = eventually(lambda: processes("^sleep 6433"))
+    os.kill(int(sleeper), signal.SIGKILL)
     with suppress(OSError):  # the terminal's end
         while piece := os.read(ours, 65536):
             said += piece
@@ -146,8 +152,7 @@ def test_a_terminal_gets_the_live_display(engine, put):
     assert process.wait(60) == 0
     text = said.decode()
     assert re.search(r"\[\+\] Building \d+\.\ds \(\d+/\d+\) FINISHED", text)
-    assert "=> => # from within" in text  # while it ran
-    assert "# from within" not in text.rpartition("FINISHED")[2]  # and collapsed when done
+    assert "# from within" not in text.rpartition("FINISHED")[2]  # collapsed when done
 
 
 def test_failures_show_output_and_lines(buildkit):

@@ -33,8 +33,9 @@ def test_up_ends_with_the_services_that_it_shows(project):
 
 
 def test_streams_are_kept_apart_and_hooks_are_heard(project):
-    hook = "post_start: [{command: [echo, migrating]}]"
-    project.define(web=f"command: sh -c 'echo out; echo err >&2; sleep 1', {hook}")
+    hook = "post_start: [{command: sh -c 'echo migrating; touch /done'}]"
+    wait = "until test -e /done; do sleep 0.05; done"
+    project.define(web=f"command: sh -c 'echo out; echo err >&2; {wait}; sleep 1', {hook}")
     done = project.run("up", "--menu=false")
     assert "web-1  | out\n" in done.stdout
     assert "web-1 ->  | migrating\n" in done.stdout

@@ -61,6 +61,11 @@ def test_files_travel_and_a_rollback_brings_the_old_ones_back(laptop):
     assert read(laptop) == "1111"
     assert [path.name for path in laptop.path.iterdir()] == ["app.conf"]
 
+
+@pytest.mark.guard
+def test_no_empty_folder_replaces_a_sent_file(laptop):
+    define_all(laptop)
+    laptop.sampan("compose", "up", "-d")
     (laptop.folder / "app.conf").unlink()
     assert "neither on this machine" in laptop.sampan("compose", "up", "-d", status=1).stderr
 

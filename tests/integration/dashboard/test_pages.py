@@ -10,6 +10,7 @@ from urllib.parse import quote
 
 import pytest
 
+from integration.backup.scenes import choose_far_schedule, make_repository
 from integration.dashboard.served import Served
 from integration.harness import BUSYBOX, SAMPAN, eventually, running_engine
 from integration.hub.browser import Browser
@@ -48,7 +49,7 @@ def live_night(engine, registry, folder):
         flags = ("-d", "--name", name, "-e", f"TOKEN={SECRET}", "--stop-signal=KILL", *words)
         engine.sampan("run", *flags, image, "sh", "-c", script)
 
-    follows = ("-l", "org.sampan.update=minor", "-l", "org.sampan.update.monitor=1s")
+    follows = ("-l", "org.sampan.update=minor", "-l", "org.sampan.update.monitor=1m")
     shop = (f"{COMPOSE}project=shop", f"{COMPOSE}service=web", "-m", "64m", *follows)
     run("shop-web-1", *shop, image=registry.release("web:1.4.1", "serving 1.4.1"))
     registry.release("web:1.5.0", "ERROR no such column", "exit 3")
@@ -59,7 +60,8 @@ def live_night(engine, registry, folder):
     run("odd", *odd, script=f"echo '{MARKUP}'; seq 20; echo '{MARKUP}'; exit 4")
     run("gone", script="echo last words")
     engine.sampan("volume", "create", "scratch")
-    engine.sampan("backup", "--to", folder / "backups", "--exclude", "scratch")
+    settings = ("--exclude", "scratch", "--schedule", choose_far_schedule())
+    engine.sampan("backup", "--to", *make_repository(folder), *settings)
     run("late", "-v", "unsaved:/data", "-v", "scratch:/scratch", script=IDLE)
     engine.sampan("rm", "-f", "gone")
     engine.sampan("volume", "snapshot", "saved", "before-lunch")

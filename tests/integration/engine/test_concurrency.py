@@ -5,6 +5,7 @@ import shlex
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
 
 import pytest
 
@@ -108,14 +109,16 @@ def test_a_pull_goes_on_when_one_of_two_clients_leaves(engine):
     with ScriptedRegistry() as registry:
         name = registry.add("app", layer_tar({"big": os.urandom(1 << 20)}))
         registry.faults[registry.layers_of("app")[0]] = slowly
-        with engine.client("pull", name) as first:
+        with engine.client("pull", name) as first, closing(engine.http()) as second:
             assert leaving.wait(60)
-            second = threading.Thread(target=engine.docker, args=("pull", name))
-            second.start()
-            time.sleep(0.5)
+            second.request("POST", f"/images/create?fromImage={name}")
+            rows = second.getresponse()
+            assert b"Pulling from" in rows.readline()
+            assert rows.readline()  # of the layer: it has joined the download
             first.kill()
-        left.set()
-        second.join()
+            first.wait()
+            left.set()
+            assert b"Downloaded newer image" in rows.read()
         assert set(registry.fetched.values()) == {1}
     engine.docker("rmi", name)
 

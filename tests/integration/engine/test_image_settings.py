@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from integration.engine.scenes import refuse, tidy
-from integration.harness import busybox_rootfs
+from integration.harness import busybox_rootfs, eventually
 from integration.scripted_registry import digest_of, layer_tar
 from support.tarballs import packed, symlink
 
@@ -65,8 +65,9 @@ def test_a_working_directory_of_an_image_is_not_one_of_the_host(engine, odd):
 
 def test_a_stop_signal_that_there_is_not_is_the_usual_one(engine, odd):
     image = odd({"StopSignal": "NOSUCH"})
-    trap = "trap 'exit 7' TERM; while :; do sleep 0.05; done"
+    trap = "trap 'exit 7' TERM; echo ready; while :; do sleep 0.05; done"
     engine.docker("run", "-d", "--name", "cc", image, "sh", "-c", trap)
+    eventually(lambda: engine.docker("logs", "cc").stdout == "ready\n")
     engine.docker("stop", "cc")
     assert engine.docker("inspect", "-f", "{{.State.ExitCode}}", "cc").stdout == "7\n"
 

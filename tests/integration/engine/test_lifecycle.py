@@ -108,7 +108,8 @@ def test_ps_filters_and_table(cli):
 
 
 def test_auto_removed_containers_are_gone(cli):
-    cli("run", "-d", "--rm", "--name", "brief", "busybox", "sh", "-c", "sleep 0.5; exit 6")
+    # nothing shows that a client waits, so it gets ample time to come
+    cli("run", "-d", "--rm", "--name", "brief", "busybox", "sh", "-c", "sleep 4; exit 6")
     assert cli("wait", "brief").stdout == "6\n"
     eventually(lambda: cli("ps", "-aq").stdout == "")
 

@@ -48,7 +48,7 @@ def test_a_container_may_serve_names_itself(engine):
     """The resolver of a user-defined network keeps away from port 53 of every address."""
     engine.docker("network", "create", "habits")
     script = (
-        "nc -l -p 53 -e echo served & sleep 0.3; nc 127.0.0.1 53 </dev/null;"
+        "nc -l -p 53 -e echo served & until nc 127.0.0.1 53 </dev/null; do sleep 0.05; done;"
         " nslookup self 127.0.0.11 >/dev/null && echo known"
     )
     ran = engine.run_script(script, "--network", "habits", "--name", "self")

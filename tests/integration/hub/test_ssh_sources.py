@@ -1,7 +1,16 @@
 """An automated build from ssh://, with the source's deploy key, against a real sshd."""
 
+import asyncio
+from ipaddress import ip_network
+
+import pytest
+
 from integration.hub.sshd import Sshd
 from integration.hub.yard import Yard
+from sampan.hub.automation.addresses import AddressGuard
+from sampan.hub.automation.builds.remotes import parse_remote
+from sampan.lib.git import GitFailed
+from unit.hub.automation.local_git import checkout
 
 
 def _build(yard, number, *, seconds=40):
@@ -45,3 +54,16 @@ def test_a_build_from_ssh_with_a_deploy_key(tmp_path, engine):
             assert built["state"] == "success", yard.log(4)
         assert len(known.read_text().splitlines()) == 2
         assert not list((yard.hub.root / "builds" / "scratch").iterdir())
+
+
+@pytest.mark.guard
+def test_a_server_with_another_host_key_gets_no_login(tmp_path):
+    sources = checkout(tmp_path)
+    sources.guard = AddressGuard([ip_network("127.0.0.1/32")])
+    with Sshd(tmp_path / "sshd") as sshd:
+        remote = parse_remote(sshd.url("/app.git"))
+        with pytest.raises(GitFailed, match="Permission denied"):
+            asyncio.run(sources.refs(remote, tmp_path, key="none"))
+        sshd.change_host_key()
+        with pytest.raises(GitFailed, match="Host key verification failed"):
+            asyncio.run(sources.refs(remote, tmp_path, key="none"))

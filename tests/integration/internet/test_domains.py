@@ -118,6 +118,7 @@ def open_websocket(server, name):
         yield echoes
 
 
+@pytest.mark.guard
 def test_one_label_gives_https_and_the_clients_address(server):
     compose(server, "up", "-d", domain="https://Shop.TEST/, www.shop.test:8000")
     for name in ("shop.test", "www.shop.test"):

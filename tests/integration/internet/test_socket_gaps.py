@@ -180,7 +180,7 @@ def test_discover_shows_no_command_of_a_container_that_cannot_start(server):
 def test_containers_that_exist_go_on_and_are_problems(server):
     assert list_problems(server) >= {*OLD, "old/proxy", "old"}
     assert list_problems(server).isdisjoint({"proxy", "plain/proxy"})
-    assert "its mount of /proc" in server.sampan("status", check=False).stdout
+    eventually(lambda: "its mount of /proc" in server.sampan("status", check=False).stdout)
     server.docker("restart", *OLD)
     server.sampan("job", "run", "nightly")
     server.docker("service", "update", "--force", "-d", "old")

@@ -1,6 +1,6 @@
 """`--link`, also on a default bridge whose containers don't reach each other otherwise."""
 
-from integration.harness import BUSYBOX, running_engine
+from integration.harness import BUSYBOX, eventually, running_engine
 
 
 def read_address(engine, name):
@@ -14,15 +14,16 @@ def reaches(engine, name):
 
 def test_a_linked_container_answers_and_no_other():
     with running_engine("--icc=false") as engine:
-        serve = "while :; do echo served | nc -l -p 80; done"
+        serve = "nc -ll -p 80 -e echo served"
         engine.docker("run", "-d", "--name", "db", "--expose", "80", BUSYBOX, "sh", "-c", serve)
         engine.start_idle("web", "--link", "db")
         engine.start_idle("other")
-        assert (reaches(engine, "web"), reaches(engine, "other")) == (True, False)
+        eventually(lambda: reaches(engine, "web"))
+        assert not reaches(engine, "other")
         engine.docker("restart", "-t", "0", "db")
-        assert reaches(engine, "web")
+        eventually(lambda: reaches(engine, "web"))
         engine.restart()
-        assert reaches(engine, "web")
+        eventually(lambda: reaches(engine, "web"))
 
 
 def test_links_of_user_defined_networks_may_come_first(engine, no_networks_left):

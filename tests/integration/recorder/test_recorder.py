@@ -218,9 +218,11 @@ def test_a_burst_of_large_events_leaves_the_file_small_and_a_crash_told(night, e
 
 
 def test_messages_wait_for_the_receiver_across_a_killed_daemon(night, engine):
+    eventually(lambda: not read_problems(engine))
     night.inbox.status = 503
     night.run("waits", "exit 9")
-    eventually(lambda: "(1 alerts wait): HTTP 503" in engine.sampan("status", check=False).stdout)
+    waiting = re.compile(r"\([1-9] alerts wait\): HTTP 503")  # also an earlier test's last one
+    eventually(lambda: waiting.search(engine.sampan("status", check=False).stdout))
     engine.restart()
     engine.docker("rm", "waits")
     eventually(lambda: not read_problems(engine).get("waits"))
@@ -329,4 +331,4 @@ def test_a_damaged_file_is_moved_aside_and_is_a_problem_until_it_is_removed(nigh
     assert f"rm {aside}" in read_problems(engine)["the recorder's file"]["Command"]
     for file in aside.parent.glob(f"{aside.name}*"):
         file.unlink()
-    assert "the recorder's file" not in read_problems(engine)
+    eventually(lambda: "the recorder's file" not in read_problems(engine))

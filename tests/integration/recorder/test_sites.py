@@ -26,6 +26,7 @@ def test_each_outage_gives_one_alert_and_harmless_events_none(night):
     assert not faults, "\n".join(faults)
 
 
+@pytest.mark.guard
 def test_requests_are_counted_once_without_their_visitors_and_shown(night):
     server = night.engine
     night.serve("counted")

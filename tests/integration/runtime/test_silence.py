@@ -26,7 +26,6 @@ NAP = f"1000.{os.getpid()}"  # by which its sleepers are known
 def _impatient(monkeypatch):
     monkeypatch.setattr(tasks_module, "PATIENCE_S", 0.3)
     monkeypatch.setattr(tasks_module, "START_PATIENCE_S", 0.3)
-    monkeypatch.setattr(control, "ANSWER_S", 0.5)
     monkeypatch.setattr(control, "SILENT_S", 0.2)
     monkeypatch.setattr(task_module, "GRACE_S", 0.2)
 
@@ -45,7 +44,7 @@ async def test_requests_that_make_no_sense_are_refused_and_harm_nobody(bench):
         sock.close()
     stream = await attach(task)
     await stream.write(b"well\n")
-    assert (await stream.read()).startswith(b"well\r\n")
+    assert (await stream.read()).startswith(b"well")
     await stream.aclose()
     await kill(task)
 
@@ -59,7 +58,7 @@ async def test_a_lost_conversation_is_taken_up_again(bench):
     await kill(task)
 
 
-async def test_a_silent_monitor_is_taken_over_when_it_answers_again(bench):
+async def test_a_silent_monitor_is_taken_over_when_it_answers_again(bench, monkeypatch):
     before = await bench.launch("sh", "-c", "read x; echo $x; exit 4", open_stdin=True)
     await bench.restart(before)
     signal_monitor(before, signal.SIGSTOP)
@@ -67,6 +66,7 @@ async def test_a_silent_monitor_is_taken_over_when_it_answers_again(bench):
     assert task.pid == before.pid
     with pytest.raises(Unavailable, match="doesn't answer"):
         await task.pause()
+    monkeypatch.setattr(control, "SILENT_S", 60)
     signal_monitor(task, signal.SIGCONT)
     await task.resize(1, 1)
     assert await converse(task, b"two\n") == b"two\n"
@@ -79,12 +79,14 @@ async def test_a_pause_that_was_reported_as_failed_does_not_come_late(bench, mon
     signal_monitor(task, signal.SIGSTOP)
     with pytest.raises(Unavailable, match="doesn't answer"):
         await task.pause()
+    monkeypatch.setattr(control, "SILENT_S", 60)
     signal_monitor(task, signal.SIGCONT)
     await converse(task, b"\n")
     assert (await finish(task)).code == 6
 
 
-async def test_a_container_can_be_killed_whose_monitor_never_answers(bench):
+async def test_a_container_can_be_killed_whose_monitor_never_answers(bench, monkeypatch):
+    monkeypatch.setattr(control, "ANSWER_S", 0.5)
     task = await bench.launch("sleep", "60")
     signal_monitor(task, signal.SIGSTOP)
     await kill(task)

@@ -135,7 +135,10 @@ async def test_terminal_has_a_size_and_raw_output(bench):
     script = "stty size; read line; stty size; echo $line; tty"
     options = {"terminal": True, "open_stdin": True, "console_size": (33, 101)}
     task, stream = await bench.attend("sh", "-c", script, **options)
-    assert await stream.read() == b"33 101\r\n"
+    first = b""
+    while b"\n" not in first and (piece := await stream.read()):
+        first += piece
+    assert first == b"33 101\r\n"
     await task.resize(20, 70)
     await stream.write(b"hello\n")
     found = await rest_of(stream)
@@ -184,9 +187,10 @@ async def test_a_monitor_that_can_not_write_goes_on(bench):
     await task.launch()
     with pytest.raises(LaunchFailed, match="exec: is a directory"):
         await task.exec(exec_of("one", "touch", "/end"))
-    running = await task.exec(exec_of("two", "touch", "/end"))
+    running = await task.exec(exec_of("two", "true"))
     assert await running.wait() == 0
     await running.stream.aclose()
+    await asyncio.to_thread(Path(f"/proc/{task.pid}/root/end").touch)
     assert (await finish(task)).code == 5
 
 

@@ -102,6 +102,7 @@ async def test_a_manager_with_another_store_is_told(lab, endpoint, monkeypatch):
         await until(lambda name=name, why=why: why in lab.nodes[name].standing().Error)
 
 
+@pytest.mark.guard
 async def test_a_manager_keeps_the_sort_of_store_that_it_has(lab):
     etcd, lab.etcd = lab.etcd, None
     await lab.init("own")

@@ -99,7 +99,6 @@ async def test_promotion_and_demotion_follow_the_spec(nodes):
     await until(lambda: one._member.role == "manager" and one.is_ready)
 
 
-@pytest.mark.tour
 async def test_the_root_is_rotated_under_way(nodes):
     one, _, _ = await nodes.three()
     before = one.cluster()

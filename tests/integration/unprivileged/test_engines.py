@@ -151,6 +151,7 @@ def test_lxc_without_nesting_is_refused_with_the_remedy():
         assert "nesting=1" in checked.stdout
 
 
+@pytest.mark.guard
 def test_the_client_finds_the_rootless_engine_which_says_what_it_is(rootless):
     info = json.loads(rootless.run("sampan", "info", "--format", "json").stdout)
     assert "name=rootless" in info["SecurityOptions"]
@@ -242,6 +243,7 @@ def test_udp_is_carried_both_ways(rootless):
         assert client.recvfrom(10) == (b"echo", (ADDRESS, 5353))
 
 
+@pytest.mark.guard
 def test_a_killed_keeper_is_replaced_with_its_ports(rootless):
     rootless.sampan("run", "-d", "--name=kept", "-p", "127.0.0.1:8003:80", *WEB)
     rootless.run("kill", "-9", *find_processes(rootless, "rootless.keeper"))

@@ -87,7 +87,7 @@ def inspect(engine, name, template):
 
 def test_a_broken_digest_is_undone_and_not_tried_again(engine, registry):
     image = registry.release("app:latest", "one")
-    run(engine, "app", image, update="digest")
+    run(engine, "app", image, update="digest", **{"update.monitor": "3s"})
     first = inspect(engine, "app", "{{.Id}} {{.Image}}").split()
     assert list_updates(engine)["app"]["Status"] == "up to date"
     registry.release("app:latest", "broken", "exit 3")

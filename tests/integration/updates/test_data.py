@@ -201,7 +201,6 @@ def test_a_removal_during_an_update_sets_the_data_back(engine, tmp_path):
     assert site.count_containers() == 0
 
 
-@pytest.mark.tour
 def test_networks_outlast_the_pause_of_an_update_and_that_of_a_restart(engine, tmp_path):
     site = Writer(engine, tmp_path)
     engine.docker("network", "create", "looping")

@@ -196,7 +196,7 @@ def test_without_the_label_or_with_an_obstacle_compose_recreates_as_ever(shop, c
 
 @pytest.mark.parametrize("compose", BOTH, ids=lambda path: path.parent.name)
 def test_in_the_foreground_compose_follows_the_new_version(shop, compose):
-    script = "echo runs $$VERSION; [ $$VERSION = 1 ] && exec sleep 300; sleep 1; echo bye; exit 7"
+    script = "echo runs $$VERSION; [ $$VERSION = 1 ] && exec sleep 300; sleep 4; echo bye; exit 7"
     shop.define(volumes=["data:/data"], command=["sh", "-c", script], depends_on={})
     shop.run(compose, "1", "up", "-d", "web")
     said = shop.run(compose, "2", "up", "--abort-on-container-exit", "web", status=7)

@@ -95,7 +95,7 @@ def test_the_next_up_goes_on_with_a_deploy_that_was_broken_off(site, version):
     site.compose("up", "-d")
     saved = [path.read_text() for path in site.data.parent.glob("_snapshots/*/_data/schema")]
     assert "begin1\nend1\nbegin2\nend2\n" in saved, "the data from before this run of the migration"
-    assert "deploy of site" not in list_problems(site.engine)
+    eventually(lambda: "deploy of site" not in list_problems(site.engine))
     assert len(site.engine.call("GET", "/sampan/projects/site/history")) == 1
     site.compose("rollback", "--with-data")
     assert read_schema(site) == FIRST
@@ -113,7 +113,7 @@ def test_the_old_release_s_up_leaves_the_problem_and_the_way_back(engine, site):
     site.compose("rollback", "--with-data")
     assert read_schema(site) == FIRST
     assert list_versions(engine) == {"1"}
-    assert "deploy of site" not in list_problems(engine)
+    eventually(lambda: "deploy of site" not in list_problems(engine))
 
 
 @pytest.mark.parametrize("then", ["the printed command", "a retry", "a hotfix"])
@@ -179,7 +179,7 @@ def test_a_failure_says_that_it_has_not_undone_a_pre_start_hook(engine, tmp_path
     assert "but not what pre_start wrote" in forecast
     said = site.compose("up", "-d", check=False).stderr
     assert "(a pre_start hook has run before the update" in said
-    assert "data of site/web" in list_problems(engine)
+    eventually(lambda: "data of site/web" in list_problems(engine))
     if setting == "true":
         assert run_printed_command(engine, said).returncode == 0
         assert read_schema(site) == ["1"]
@@ -210,12 +210,11 @@ def test_a_rollback_that_was_killed_is_a_problem_until_its_services_run(holding,
     problem = eventually(lambda: list_problems(engine).get("rollback of site"))
     assert "it has left web, worker stopped" in problem["Text"]
     site.compose("rollback", "--with-data")
-    assert "rollback of site" not in list_problems(engine)
+    eventually(lambda: "rollback of site" not in list_problems(engine))
     site.compose("stop")
     assert "rollback of site" not in list_problems(engine)
 
 
-@pytest.mark.tour
 def test_a_rollback_says_who_does_not_fit_the_returned_data(holding, site):
     engine, points = holding
     site.release("2")

@@ -46,7 +46,7 @@ def test_a_removed_writer_keeps_its_file_also_across_a_killed_daemon(engine, tmp
     engine.sampan(*shlex.split(problem["Command"])[1:])
     assert site.read_runs() == ["1", "end", "1"]
     assert (site.data.with_name("_snapshots") / "before-rollback/_data/paid").exists()
-    assert DATA not in list_problems(engine)
+    eventually(lambda: DATA not in list_problems(engine))
 
 
 def test_a_copy_into_the_volume_counts_as_a_write_and_a_reader_does_not(engine, tmp_path):
@@ -76,7 +76,7 @@ def test_a_bind_mount_keeps_the_hosts_writes_until_the_printed_command(engine, t
     assert "add `snapshot: true` to the service's x-sampan.update" in site.said
     assert f"{site.data} has changed, and wasn't set back" in site.said
     assert (site.data / "scan").exists()
-    assert DATA in list_problems(engine)
+    eventually(lambda: DATA in list_problems(engine))
     said = site.fail()
     assert "add `snapshot: true`" not in said
 
@@ -87,7 +87,7 @@ def test_a_bind_mount_keeps_the_hosts_writes_until_the_printed_command(engine, t
     assert (returned.returncode, "restore site_data" in returned.stdout) == (0, False), said
     assert "crash" not in site.read_runs()
     assert (database / "row").exists()
-    assert DATA not in list_problems(engine)
+    eventually(lambda: DATA not in list_problems(engine))
 
 
 def test_an_open_file_of_the_host_keeps_a_bind_mount_from_going_back(engine, tmp_path):
@@ -100,7 +100,7 @@ def test_an_open_file_of_the_host_keeps_a_bind_mount_from_going_back(engine, tmp
     assert (site.data / "log").read_text().split() == ["first", "second"]
     site.release("3")
     site.compose("up", "-d")
-    assert DATA not in list_problems(engine)
+    eventually(lambda: DATA not in list_problems(engine))
 
 
 def test_a_link_that_a_container_can_change_gets_no_snapshot(engine, tmp_path):
@@ -228,13 +228,13 @@ def test_the_damage_of_two_bad_releases_outlasts_down_and_goes_with_one_command(
     site.release("3")
     said = site.compose("up", "-d", check=False).stderr
     site.compose("down")
-    assert DATA not in list_problems(engine)
+    eventually(lambda: DATA not in list_problems(engine))
     engine.sampan("tag", "app:first", "app")
     site.compose("up", "-d")
-    assert DATA in list_problems(engine)
+    eventually(lambda: DATA in list_problems(engine))
     assert run_printed_command(engine, said).returncode == 0
     assert site.read_runs() == ["1", "end", "1"]
-    assert DATA not in list_problems(engine)
+    eventually(lambda: DATA not in list_problems(engine))
     assert "were set back already" in run_printed_command(engine, said).stderr
 
 
@@ -248,11 +248,11 @@ def test_a_failure_after_a_migration_says_that_this_is_not_undone(engine, tmp_pa
     assert "but not what migrate wrote" in site.compose("--dry-run", "up", "-d", check=False).stdout
     said = site.compose("up", "-d", check=False).stderr
     assert "(site-migrate-1 has run before the update; only later writes went back" in said
-    assert DATA in list_problems(engine)
+    eventually(lambda: DATA in list_problems(engine))
     if setting == "true":
         assert run_printed_command(engine, said).returncode == 0
         assert "crash" not in (site.data / "schema").read_text()
-        assert DATA not in list_problems(engine)
+        eventually(lambda: DATA not in list_problems(engine))
 
 
 def test_a_snapshot_that_waits_for_an_update_lets_it_set_its_data_back(engine, tmp_path):

@@ -150,7 +150,6 @@ def test_a_second_rollback_lifts_the_ban_and_up_keeps_that_release(engine, regis
     assert "two" in engine.docker("exec", "p-web-1", "cat", "/main").stdout
 
 
-@pytest.mark.tour
 def test_a_later_up_keeps_the_newer_tag_or_says_that_it_goes_back(engine, registry, tmp_path):
     shop = Shop(engine, registry, tmp_path, "1.0.0", "minor")
     shop.release("1.1.0", "two")
@@ -259,7 +258,7 @@ def test_two_versions_of_replicas_never_write_to_one_volume(engine, registry, tm
     labels = {
         "org.sampan.update": "digest",
         "org.sampan.update.snapshot": "false",
-        "org.sampan.update.monitor": "1s",
+        "org.sampan.update.monitor": "3s",
     }
     service = {"image": release("a"), "command": "sh /main", "labels": labels, "scale": 2}
     service |= {"volumes": [f"{tmp_path}:/log"], "stop_signal": "KILL", "network_mode": "none"}

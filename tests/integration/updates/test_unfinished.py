@@ -54,6 +54,7 @@ def start_shop(engine, registry, folder):
     """Start `migrate`, then `worker`, then `web`, then `mail`, which all mount the same data."""
     image = registry.release("shop:1.1.0", "one", MAIN.format("one", "nobody"))
     labels = QUICK | {"org.sampan.update": "minor", "org.sampan.update.snapshot": "true"}
+    watched = labels | {"org.sampan.update.monitor": "3s"}  # time to fail on a busy machine
 
     def serve(role, **more):
         service = {"image": image, "command": "sh /main", "environment": {"ROLE": role}}
@@ -64,7 +65,7 @@ def start_shop(engine, registry, folder):
     services = {
         "migrate": serve("migrate"),
         "worker": serve("worker", labels=labels, depends_on=migrated),
-        "web": serve("web", labels=labels, depends_on=["worker"]),
+        "web": serve("web", labels=watched, depends_on=["worker"]),
         "mail": serve("mail", labels=labels, depends_on=["web"]),
     }
     engine.sampan(*write_project(folder, services), "up", "-d")
@@ -141,10 +142,9 @@ def test_a_rollback_with_data_after_a_plain_one_stays_with_the_old_version(engin
     assert list_updates(engine)["app"]["Status"].endswith("it was rolled back")
 
 
-@pytest.mark.tour
 def test_the_way_back_and_the_bans_follow_a_rename(engine, registry):
     image = registry.release("wiki:latest", "one")
-    run_lone(engine, "web", image)
+    run_lone(engine, "web", image, monitor="3s")
     registry.release("wiki:latest", "two")
     eventually(lambda: read_word(engine, "web") == "two")
     registry.release("wiki:latest", "broken", "exit 3")

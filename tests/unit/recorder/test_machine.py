@@ -38,7 +38,7 @@ async def test_a_lasting_lack_of_memory_is_a_problem_until_there_is_plenty(share
         await recorder.refresh()
         assert list(recorder.problems.open) == ["the memory"]
         monkeypatch.setattr(machine, "measure_memory", lambda: MemorySpace(GB, 4 * GB))
-        await recorder.refresh()
+        await refresh_until(recorder, 2)
     assert list_titles(recorder) == [
         "the memory was nearly used up",
         "resolved: the memory had room again",

@@ -64,3 +64,13 @@ async def test_recipients_of_which_apprise_keeps_one_are_refused(joint):
 def test_recipients_that_apprise_keeps_are_accepted(rest):
     url = f"mailto://127.0.0.1:9?from=me@a.test&to=ann@a.test{rest}"
     delivery._check_recipients(url)
+
+
+async def test_a_complaint_does_not_repeat_the_password(monkeypatch):
+    async def run_apprise(url, *_arguments):
+        return 1, f"12:00 - ERROR - Unparseable URL {url}"
+
+    monkeypatch.setattr(delivery, "_run_apprise", run_apprise)
+    with pytest.raises(InvalidArgument, match="Unparseable") as raised:
+        await delivery.check_receiver(delivery.AlertReceiver("mailto://ann:s3cret@a.test"))
+    assert "s3cret" not in str(raised.value)

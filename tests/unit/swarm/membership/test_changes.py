@@ -1,7 +1,9 @@
 """What an update of the swarm makes of the cluster's secrets."""
 
+import pytest
 from msgspec.structs import replace
 
+from sampan.errors import InvalidArgument
 from sampan.swarm.membership.defaults import choose_networks, make_cluster
 from sampan.swarm.membership.rotation import Rotations, update_cluster
 from sampan.wire.swarm import LockConfig, SwarmSpec
@@ -44,3 +46,10 @@ def test_another_root_is_begun():
     new = update_cluster(old, 7, forced, Rotations())
     assert new.next_ca_certificate
     assert new.ca_certificate == old.ca_certificate
+
+
+def test_a_root_for_which_nobody_can_sign_is_refused():
+    old = cluster()
+    keyless = replace(old.spec.CAConfig, SigningCACert=cluster().ca_certificate)
+    with pytest.raises(InvalidArgument, match="reachable external CA"):
+        update_cluster(old, 7, replace(old.spec, CAConfig=keyless), Rotations())
