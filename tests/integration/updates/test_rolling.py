@@ -22,6 +22,7 @@ from faults.updates import (
 )
 from integration.harness import read_page
 from sampan.engine.updates import drain
+from support.ports import find_free_port
 
 DYING = """import os, runpy, sampan.compose.api
 sampan.compose.api.EngineApi.{} = lambda *_: os._exit(9)
@@ -269,20 +270,25 @@ def test_down_takes_a_draining_container_along(make_site):
 
 
 def test_a_healthy_version_that_listens_only_on_loopback_is_undone(file_engine, tmp_path):
-    def deploy(address):
+    outside = find_free_port()
+
+    def deploy(address, port=80, timeout="4s"):
         web = {
             "image": "busybox",
             "command": f"sh -c 'echo hi >/index.html; exec httpd -f -p {address}'",
-            "ports": ["127.0.0.1::80"],
-            "healthcheck": {"test": "wget -qO- 127.0.0.1", "interval": "200ms"},
+            "ports": [f"127.0.0.1:{outside}:{port}"],
+            "healthcheck": {"test": f"wget -qO- 127.0.0.1:{port}", "interval": "200ms"},
             "stop_signal": "KILL",
-            "x-sampan": {"update": {"order": "rolling", "timeout": "4s"}},
+            "x-sampan": {"update": {"order": "rolling", "timeout": timeout}},
         }
         (tmp_path / "deaf.yaml").write_text(json.dumps({"name": "deaf", "services": {"web": web}}))
         words = ("compose", "-f", tmp_path / "deaf.yaml", "up", "--wait")
         return file_engine.sampan(*words, check=False)
 
-    assert deploy("80").returncode == 0
+    assert deploy("80", timeout="1m").returncode == 0
     assert "listens on port 80 only on loopback" in deploy("127.0.0.1:80").stderr
-    assert read_page(file_engine.docker("port", "deaf-web-1", "80").stdout.strip()) == "hi\n"
+    assert "listens on port 81 only on loopback" in deploy("127.0.0.1:81", 81).stderr
+    assert read_page(f"127.0.0.1:{outside}") == "hi\n"
+    assert deploy("81", 81, timeout="1m").returncode == 0
+    assert read_page(f"127.0.0.1:{outside}") == "hi\n"
     file_engine.remove_containers()

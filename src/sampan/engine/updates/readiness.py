@@ -5,6 +5,7 @@ import time
 from collections.abc import Callable, Collection
 from pathlib import Path
 
+from sampan.engine.containers.create.ports import list_port_requests
 from sampan.engine.containers.features import Features, list_all_requests
 from sampan.engine.containers.record import HEALTH_HEALTHY, UNSTARTED, Container
 from sampan.engine.containers.registry import ContainerRegistry
@@ -34,6 +35,15 @@ class UpdateCalledOff(Conflict):
 def list_listening(pid: int) -> frozenset[int]:
     """Return the TCP ports on which others can reach a process's network namespace. Blocks."""
     return frozenset(one.port for one in list_tcp_listeners(pid) if not one.is_loopback)
+
+
+def _list_fixed_ports(container: Container) -> set[tuple[int, int]]:
+    """Return the host's port and the container's, for each TCP port whose user has named both."""
+    return {
+        (request.host_port, request.container_port)
+        for request in list_port_requests(container.config, container.host)
+        if request.proto == "tcp" and request.host_port and not request.host_port_end
+    }
 
 
 def check_wanted(new_id: ContainerId, registry: ContainerRegistry) -> None:
@@ -124,7 +134,8 @@ class ReadinessWatch(ContainerVerb, kw_only=True):
         published = {request.container_port for request in requests if request.proto == "tcp"}
         listeners = await self.workers.run(list_tcp_listeners, container.state.pid)
         listening = {one.port for one in listeners if not one.is_loopback}
-        missing = published.intersection(listened) - listening
+        wanted = published.intersection(listened) | self._list_moved_ports(container, listened)
+        missing = wanted - listening
         hidden = missing.intersection(one.port for one in listeners)
         if hidden and owner.host.NetworkMode != HOST:  # a health check would reach them
             return f"listens on port {min(hidden)} only on loopback"
@@ -136,6 +147,16 @@ class ReadinessWatch(ContainerVerb, kw_only=True):
         if missing:
             return f"doesn't listen on port {min(missing)}"
         return "doesn't listen on any port" if listened and not listening else ""
+
+    def _list_moved_ports(self, new: Container, listened: Collection[int]) -> set[int]:
+        """Return a successor's ports behind those of the host that the old container served."""
+        old = self.registry.find(new.succession.other) if new.succession else None
+        if old is None:
+            return set()
+        before = _list_fixed_ports(old)
+        served = {outer for outer, inner in before if inner in listened}
+        moved = {inner for outer, inner in _list_fixed_ports(new) - before if outer in served}
+        return moved.difference(new.part.shared_ports)
 
     async def _find_deaf_domain(self, new: Container) -> str:
         """Return which domain would lead to a port without a listener, unless it did so before."""
