@@ -80,6 +80,16 @@ _PIPE = """script={}
 if (set -o pipefail) 2>/dev/null; then set -o pipefail
 elif command -v bash >/dev/null; then exec bash --posix -O xpg_echo -o pipefail -c "$script"; fi
 eval "$script" """
+# An exec's output ends with its first process. A new child needs a moment to redirect its own.
+_BACKGROUND = """
+status=$?
+set +u
+writes() { [ -n "$!" ] && [ "/proc/$!/fd/1" -ef "/proc/$$/fd/1" ]; }
+if writes && { sleep 1; writes; }; then
+  echo 'a program in the background may still write: add "wait", or redirect its output' >&2
+  exit 1
+fi
+exit $status"""
 PRESETS = {"mysql": _MYSQL, "mariadb": _MYSQL, "postgres": _POSTGRES, "mongodb": _MONGODB}
 
 
@@ -125,7 +135,9 @@ def render_command(label: str) -> str:
         return _SQLITE.format(shlex.quote(label.removeprefix("sqlite:")))
     if label in PRESETS:
         return _READ + PRESETS[label]
-    return _PIPE.format(shlex.quote(label)) if "|" in label else label
+    is_forking = re.search(r"(?<![&<>])&(?!&)", label)
+    script = f"eval {shlex.quote(label)}{_BACKGROUND}" if is_forking else label
+    return _PIPE.format(shlex.quote(script)) if "|" in label else script
 
 
 def read_dump(

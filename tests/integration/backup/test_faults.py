@@ -256,6 +256,11 @@ def test_a_pause_that_takes_too_long_costs_only_its_project(engine):
     assert engine.run_script("cat /d/file", "-vcalm:/d").stdout == "text\n"
 
 
+def test_a_dump_whose_writer_stays_in_the_background_is_not_complete(engine):
+    engine.start_idle("db", "-vrows:/d", "-l", "org.sampan.backup.dump=echo a; sleep 999 &")
+    assert "in the background may still write" in refuse(engine.sampan, "backup")
+
+
 def test_a_dump_that_hangs_is_ended(engine):
     def list_processes():
         return engine.docker("top", "db").stdout

@@ -1,8 +1,10 @@
 """The presets find the usual images' passwords, and never make one an argument."""
 
+import os
 import signal
 import subprocess
 import threading
+from contextlib import suppress
 from unittest.mock import Mock
 
 import pytest
@@ -52,6 +54,28 @@ def test_a_pipe_fails_if_its_first_program_does(shell, status):
     command = render_command(f"(echo 'a row'; exit {status}) | cat")
     ended = subprocess.run([shell, "-c", command], capture_output=True, check=False)
     assert (ended.returncode, ended.stdout, ended.stderr) == (status, b"a row\n", b"")
+
+
+@pytest.mark.parametrize("shell", ["sh", "bash", "busybox sh"])
+@pytest.mark.parametrize(
+    ("label", "status"),
+    [
+        ("echo a; (sleep 60; echo b) &", 1),
+        ("sleep 60 | cat & echo a", 1),
+        ("echo a & wait # for it", 0),
+        ("sleep 60 >/dev/null & echo a", 0),
+        ("echo a 2>&1 && (exit 3)", 3),
+    ],
+)
+def test_a_writer_that_stays_in_the_background_fails_the_dump(shell, label, status):
+    words = [*shell.split(), "-c", render_command(label)]
+    pipes = {"stdout": subprocess.PIPE, "stderr": subprocess.PIPE}
+    with subprocess.Popen(words, **pipes, start_new_session=True) as dump:
+        dump.wait()
+        with suppress(ProcessLookupError):
+            os.killpg(dump.pid, signal.SIGKILL)
+        output, said = dump.communicate()
+    assert (dump.returncode, output, b"background" in said) == (status, b"a\n", status == 1)
 
 
 @pytest.mark.parametrize(("labels", "dumped"), [({}, ["db"]), ({BACKUP: "false"}, [])])
