@@ -105,7 +105,10 @@ def _apply_file(turn, changed, client="compose", *, may_fail=False):
     may_fail |= any(turn.before[one].version.is_broken or year.has_trap(one) for one in lines)
     is_done, said = turn.run(client, "up", "-d", may_fail=may_fail)
     for service in lines:
-        if f"update of {CONTAINERS[service]} was undone" not in said or turn.has_rival:
+        is_undone = f"update of {CONTAINERS[service]} was undone" in said
+        if is_undone and service not in changed and year.has_trap(service):
+            turn.expect_alerts(SUBJECTS[service], is_sure=False)  # it pulled a broken release
+        if not is_undone or turn.has_rival:
             turn.effects[service].append(_converge(turn, service, is_done, said))
     return said
 
