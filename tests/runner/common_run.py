@@ -21,6 +21,7 @@ import pytest
 TOGETHER = ("tests/integration/swarm/three_managers", "tests/integration/swarm/one_manager")
 WITH_IMAGES = ("tests/acceptance", "tests/integration/real_programs")
 LONG = (
+    "tests/integration/updates/crashes",
     *TOGETHER,
     *WITH_IMAGES,
     *(f"tests/integration/{name}" for name in ("swarm", "internet", "recorder", "backup")),

@@ -1,7 +1,7 @@
 """Enumerate small projects, commands and faults, and run the real step logic on model containers.
 
 Each step fails in turn. Ctrl-C, `stop` and a crash come before and after each step and each write,
-and a second crash follows during the recovery. tests/integration/updates/test_crashes.py does the
+and a second crash follows during the recovery. tests/integration/updates/crashes does the
 same with a real daemon.
 """
 

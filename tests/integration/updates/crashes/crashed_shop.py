@@ -1,17 +1,15 @@
-"""Kill a real daemon once at each stopping point of a deploy and of a rollback.
+"""A project whose real daemon is killed at a stopping point of a deploy or a rollback.
 
 The project has a volume, a migration, a hook, replicas, a sidecar and a job. It is judged from the
-outside, once the next daemon is idle.
+outside, once the next daemon is idle. Each command has its own test file, because the files run in
+parallel and each takes about a quarter of an hour in `scripts/test --full`.
 """
 
 import base64
 import itertools
 import signal
 
-import pytest
-
 from integration.harness import BUSYBOX, eventually
-from integration.points.holds import running_with_points
 from integration.updates.test_releases import Shop
 from sampan.lib.concurrency.failpoints import StoppingPoint
 
@@ -29,11 +27,6 @@ SHARED_POINTS = [
     "switched",
     "removing",
 ]
-POINTS = {
-    UP: [*SHARED_POINTS, "held-still", "stopped", "on-trial"],
-    ROLLBACK: [*SHARED_POINTS, "stopped", "on-trial"],
-    WITH_DATA: [*SHARED_POINTS, "setting-back"],
-}
 
 
 class CrashedShop(Shop):
@@ -110,29 +103,9 @@ class CrashedShop(Shop):
         eventually(lambda: not self.find_problem())
         return is_reached
 
-
-@pytest.fixture
-def shop(tmp_path):
-    with running_with_points() as (engine, points):
-        yield CrashedShop(engine, points, tmp_path)
-
-
-@pytest.mark.timeout(900)
-def test_the_project_reaches_one_release_after_crashes_at_the_riskiest_points(shop):
-    assert shop.crash(UP, "starting", 2)  # the migration
-    assert shop.crash(UP, "switched", 3)  # the sidecar still has its interim name
-    assert shop.crash(WITH_DATA, "change-saved", 4)  # `restart: always` starts the bad release
-
-
-@pytest.mark.slow
-@pytest.mark.timeout(3600)
-@pytest.mark.parametrize(
-    ("words", "point"),
-    [(words, point) for words, points in POINTS.items() for point in points],
-    ids="".join,
-)
-def test_the_project_reaches_one_release_after_a_crash_at_any_point(shop, words, point):
-    visit = 1
-    while shop.crash(words, point, visit):
-        visit += 1
-    assert visit > 1, "the command never passes this point"
+    def crash_at_every_visit(self, words, point):
+        """Repeat a command with a crash at each visit to a point; return the number of crashes."""
+        crashes = 0
+        while self.crash(words, point, crashes + 1):
+            crashes += 1
+        return crashes
