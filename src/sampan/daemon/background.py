@@ -27,7 +27,7 @@ class LogRotation(logging.Handler):
 
     def emit(self, record: logging.LogRecord) -> None:
         """Rotate an oversized log, redirecting stdout and stderr. Does not write `record`."""
-        with suppress(OSError):  # a full disk, say: the next message tries again
+        with suppress(OSError):  # for example a full disk: the next message tries again
             if os.fstat(2).st_size > LOG_SIZE:
                 with suppress(FileNotFoundError):
                     self._log.rename(self._log.with_suffix(".log.1"))

@@ -41,7 +41,7 @@ from sampan.server.routers.build import BuildRouter
 from sampan.server.routers.buildkit import BuildKitRouter
 from sampan.server.routes import EngineRoute
 
-_SLOT_S = 30.0  # a program that runs longer no longer counts against the default bound
+_SLOT_S = 30.0  # a longer step no longer counts against the default parallelism limit
 
 
 class Building(Struct, frozen=True):
@@ -60,7 +60,7 @@ async def make_builds(
 ) -> Building:
     """Wire the builder, and remove everything that builds of an earlier daemon left.
 
-    `others` are gRPC methods that share the socket with BuildKit's.
+    `extra_methods` are gRPC methods that share the socket with BuildKit's.
     """
     storage = core.storage
     workers = core.workers
@@ -157,7 +157,7 @@ def _make_routes(
 def _make_cache_use(
     core: Core, cache: BuildCache, cache_mounts: CacheMounts, copies: ContextCopies
 ) -> BuildCacheUse:
-    """Wire the pruning of the cache, and start the task that keeps it within its bound."""
+    """Wire the pruning of the cache, and start the tasks that keep it within its limit."""
     storage = core.storage
     chosen = core.config.builder
     use = BuildCacheUse(

@@ -99,7 +99,7 @@ class RootLock:
 
 
 class Pidfile:
-    """Our PID in a file that is locked while we live, so that a stale one is never in the way.
+    """A PID file that is locked while the daemon runs, so that a stale file blocks nothing.
 
     Raises PidfileTaken when another process holds it.
     """
@@ -116,7 +116,10 @@ class Pidfile:
 
 
 def _claim(path: Path, mode: int, refuse: Callable[[str], Conflict]) -> int:
-    """Lock a file, write our PID into it, and return its descriptor; else raise `refuse(owner)`."""
+    """Lock a file, write our PID into it, and return its descriptor.
+
+    Raises `make_error(owner)` if another process holds the lock.
+    """
     while True:
         descriptor = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, mode)
         try:

@@ -142,7 +142,7 @@ class ContainerWiring:
 
     @cached_property
     def _diagnoser(self) -> "Diagnoser":
-        """The diagnoses of failures; their modules are loaded on first use."""
+        """The failure diagnoser; its modules are loaded on first use."""
         from sampan.engine.diagnosis.credentials import CredentialChanges
         from sampan.engine.diagnosis.diagnoser import Diagnoser
 
@@ -285,7 +285,7 @@ class ContainerWiring:
         self._etc_files = EtcFiles(paths=core.paths, names=make_name_settings(core.config))
 
     def _is_shifted(self, identifier: ContainerId) -> bool:
-        """Return whether the container's files have remapped owners: not until it is created."""
+        """Return whether the container's files have remapped owners; False until it is created."""
         container = self._core.containers.find(identifier)
         return container is not None and self._parts.remapping.of(container.host) is not None
 
@@ -433,7 +433,7 @@ class ContainerWiring:
 
 
 def _read_defaults(config: DaemonConfig, parts: Mechanisms) -> Defaults:
-    """Return the settings that containers get unless they ask for others."""
+    """Return the settings that containers get unless they override them."""
     defaults = runtime_defaults()
     unified = parts.layout.docker_version == "2"
     cgroupns = config.default_cgroupns_mode or ("private" if unified else "host")

@@ -60,7 +60,7 @@ class Core(Struct, frozen=True):
     storage: Storage
     workers: Workers
     events: EventLog
-    containers: ContainerRegistry  # loaded
+    containers: ContainerRegistry  # already loaded
     live: LiveContainers
     claims: DataClaims
     background: Background

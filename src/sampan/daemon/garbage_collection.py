@@ -1,6 +1,7 @@
 """Background collection of garbage, and of build cache beyond its limit.
 
-Removals collect at once what they free; this finds what crashes and failed pulls left.
+A removal collects its own garbage immediately. These tasks collect what crashes and failed pulls
+left.
 """
 
 import asyncio
@@ -17,7 +18,7 @@ from sampan.lib.log import fields
 from sampan.store.gc import GarbageCollector
 
 if TYPE_CHECKING:
-    from sampan.engine.builds.cache_use import BuildCacheUse  # most of the builder
+    from sampan.engine.builds.cache_use import BuildCacheUse  # imports most of the builder
 
 log = logging.getLogger(__name__)
 
@@ -48,7 +49,7 @@ def choose_cache_limit(root: Path) -> int:
 
 
 async def collect_cache(use: "BuildCacheUse", wishes: Sequence[PruneWish]) -> None:
-    """Prune the build cache by each of `wishes` in order, every ten minutes, until cancelled."""
+    """Prune the build cache by each of `rules` in order, every ten minutes, until cancelled."""
 
     async def collect() -> None:
         for wish in wishes:

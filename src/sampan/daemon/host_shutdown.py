@@ -1,4 +1,4 @@
-"""Ask the init system whether the whole machine is going down, or only this service."""
+"""Ask the init system whether the whole host is shutting down, or only this service."""
 
 import logging
 import subprocess
@@ -14,7 +14,7 @@ _ANSWER_S = 20.0  # the host is busy during shutdown
 
 
 def is_machine_stopping() -> bool:
-    """Return whether the machine shuts down or reboots; False if init doesn't say. Blocks."""
+    """Return whether the host is shutting down or rebooting; False if unknown. Blocks."""
     if not SYSTEMD.is_dir():
         return OPENRC_LEVEL.exists() and OPENRC_LEVEL.read_text().strip() in {"shutdown", "reboot"}
     asking = ["systemctl", "is-system-running"]

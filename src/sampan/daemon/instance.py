@@ -18,7 +18,7 @@ from msgspec import Struct
 from sampan.daemon.configuration.config import DEFAULT_DATA_ROOT, DaemonConfig
 
 DATABASE = "sampan.db"
-HASH_DIGITS = 6  # a link name has 15 bytes; 16 million instances are enough
+HASH_DIGITS = 6  # an interface name has at most 15 bytes; 16 million instances are enough
 
 
 class Instance(Struct, frozen=True):

@@ -1,4 +1,4 @@
-"""The wiring of jobs, whose code is loaded at the first call, or at the start if there are any."""
+"""The wiring of jobs, whose code is loaded on first use, or at startup if jobs exist."""
 
 import asyncio
 from collections.abc import Awaitable, Callable
@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 
 
 class JobAccess(Struct, frozen=True):
-    handlers: dict[str, Handler]  # of the gRPC service
+    handlers: dict[str, Handler]  # for the gRPC service
     restore: Callable[[JobDefinition], Awaitable[None]]
     put: Callable[[str, JobSpec | None], Awaitable[None]]
 

@@ -1,6 +1,6 @@
-"""The wiring that is loaded late: images, builds, networks, volumes, the swarm, disk usage.
+"""Lazily loaded wiring: images, builds, networks, volumes, the swarm, disk usage.
 
-These need two fifths of the engine's modules. wiring.py imports this one in a worker thread once
+These need two fifths of the engine's modules. wiring.py imports this module in a worker thread once
 containers are served; requests for these routes wait until then (server/app.py).
 """
 
@@ -250,7 +250,7 @@ def _make_definition_routes(service: DefinitionService) -> list[EngineRoute]:
 
 
 async def _start_copier(core: Core, parts: Mechanisms, images: ImageWiring) -> VolumeCopier:
-    """Return the copier of volumes, after unpausing what an earlier daemon paused for a copy."""
+    """Return the volume copier, after unpausing what an earlier daemon paused for a copy."""
     copier = VolumeCopier(
         **core.shared,
         volumes=parts.volumes,

@@ -122,7 +122,7 @@ def _open_unix(path: Path, group: str) -> socket.socket:
             listener.bind(str(path))
         finally:
             os.umask(before)
-        if group or not read_privileges().is_rootless:  # accounts may share their own group
+        if group or not read_privileges().is_rootless:  # users may share a primary group
             os.chown(path, 0, _find_group_id(group, path))
             path.chmod(SOCKET_MODE)
         listener.listen(BACKLOG)

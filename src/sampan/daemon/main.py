@@ -1,11 +1,11 @@
 """`sampan daemon`: the process around the engine.
 
-Order of a start: configuration, locks of the roots, sockets bound, PID file, engine graph built and
-restored, accepting clients, readiness told to systemd. A stop is the reverse.
+Startup order: load the configuration, lock the roots, bind the sockets, write the PID file, build
+and restore the engine, accept clients, notify systemd. Shutdown is the reverse.
 
-    SIGTERM, SIGINT   stop: clients are served to the end for a few seconds. Containers run on,
+    SIGTERM, SIGINT   stop: requests get a few seconds to finish. Containers keep running
                       under their monitors, and the next start takes them over.
-    SIGHUP            read daemon.json again; what can change at run time changes.
+    SIGHUP            reload daemon.json and apply the live settings.
     SIGUSR1           write the stacks of all threads to stderr.
 """
 
@@ -58,7 +58,7 @@ HINT = "run `sampan setup` to see what is missing on this machine"
 
 
 def entry(arguments: list[str] | None = None) -> int:
-    """Run the daemon until a signal ends it. Returns the exit status."""
+    """Run the daemon until a signal stops it. Returns the exit status."""
     words = sys.argv[1:] if arguments is None else arguments
     try:
         config = load(words)
@@ -103,8 +103,8 @@ def _refuse(error: SampanError) -> int:
 
 
 def _validate(config: DaemonConfig) -> int:
-    """Check the configuration against the machine, claiming nothing; return the exit status."""
-    from sampan.daemon.mechanisms import find_runtimes  # most of the engine
+    """Check the configuration against the host, without taking locks; return the exit status."""
+    from sampan.daemon.mechanisms import find_runtimes  # imports most of the engine
     from sampan.runtime import subids
 
     try:
@@ -120,7 +120,7 @@ def _validate(config: DaemonConfig) -> int:
 
 
 def _run(config: DaemonConfig, words: list[str]) -> None:
-    """Claim the roots, sockets and PID file, and serve until a signal ends the daemon."""
+    """Claim the roots, sockets and PID file, and serve until a signal stops the daemon."""
     instance = derive(config)
     _check_selinux(config)
     tls.check_exposure(config)
@@ -207,10 +207,10 @@ class _ApiSockets(Struct, frozen=True):
 async def _serve(
     config: DaemonConfig, instance: Instance, api: _ApiSockets, words: list[str]
 ) -> None:
-    """Run the daemon until SIGTERM or SIGINT; SIGHUP reloads with the flags `words`."""
+    """Run the daemon until SIGTERM or SIGINT; SIGHUP reloads with the flags `args`."""
     # Startup objects are long-lived; scanning them takes seconds with a thousand containers.
     gc.disable()
-    from sampan.daemon.wiring import Daemon  # imported once the claims are ours
+    from sampan.daemon.wiring import Daemon  # imported once the locks are held
 
     stop = asyncio.Event()
     loop = asyncio.get_running_loop()

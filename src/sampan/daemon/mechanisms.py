@@ -1,7 +1,7 @@
-"""The wiring of the parts that containers are made with: runtimes, networks, volumes, monitors.
+"""The wiring of the low-level container services: runtimes, networks, volumes, monitors.
 
 On a hybrid cgroup hierarchy crun needs every controller on version 1: missing ones are mounted, as
-Debian's cgroupfs-mount does; where that can't be done runc takes over, and /info says so.
+Debian's cgroupfs-mount does; if that fails, runc is used instead, and /info reports it.
 """
 
 import logging
@@ -49,7 +49,10 @@ class Mechanisms(Struct, frozen=True, kw_only=True):
 
 
 async def start_mechanisms(core: Core, stack: AsyncExitStack) -> Mechanisms:
-    """Start networking and the monitors' service, pushing their stops on `stack`."""
+    """Start networking and the task service, and register their shutdown on `stack`.
+
+    Also mounts missing cgroup controllers, and sets up user namespace remapping.
+    """
     config = core.config
     instance = core.instance
     workers = core.workers
@@ -116,7 +119,7 @@ async def _close_network(network: NodeNetworking, layout: CgroupLayout, core: Co
 
 
 def _remove_group(layout: CgroupLayout, group: str) -> None:
-    """Remove the engine's cgroup, waiting up to 2 s for the last monitors to end. Blocks."""
+    """Remove the engine's cgroup, waiting up to 2 s for monitors to exit; log a failure. Blocks."""
     for left in reversed(range(MONITORS_END_S * 20)):
         try:
             layout.remove(group)

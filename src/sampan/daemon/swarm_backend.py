@@ -38,7 +38,7 @@ class SwarmSeat:
     """Implements the backends of the swarm's routers."""
 
     def __init__(self, folder: Path, workers: Workers, make: "Callable[[], SwarmWiring]") -> None:
-        """`make` imports the swarm and may block. The path `folder` exists only on a member."""
+        """`factory` imports the swarm and may block. The path `folder` exists only on a member."""
         self._folder = folder
         self._workers = workers
         self._make = make
@@ -99,7 +99,7 @@ class SwarmSeat:
 
         These are the images of scheduled services, and the image ids stored with any service.
         """
-        with suppress(SampanError):  # no manager
+        with suppress(SampanError):  # not a manager
             images = []
             for service in self.control.services.list(Filters({})) if self._taken else ():
                 container = service.Spec.TaskTemplate.ContainerSpec
@@ -130,12 +130,15 @@ class SwarmSeat:
 
     @property
     def control(self) -> "ManagerApi":
-        """Return the manager API; call `take` first. Raises Unavailable if it is not ready."""
+        """Return the manager API; call `ensure_loaded` first.
+
+        Raises Unavailable if it is not ready.
+        """
         assert self._taken is not None
         return self._taken.api.control
 
     async def take_and_refresh(self) -> None:
-        """Load the swarm's parts if need be, and wait until the local replica is current."""
+        """Load the swarm if necessary, and wait until the local replica is current."""
         await (await self.take()).api.refresh()
 
     async def init(self, request: InitRequest) -> str:

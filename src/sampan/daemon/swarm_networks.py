@@ -29,7 +29,7 @@ SWARM = "swarm"
 class SwarmMember(Protocol):
     @property
     def control(self) -> ManagerApi:
-        """Return the manager's API. Raises an error for the client if this node is no manager."""
+        """Return the manager's API. Raises a client error if this node is not a manager."""
         ...
 
 

@@ -1,7 +1,7 @@
 """The wiring of this node in a swarm.
 
-SwarmNode   this node's place in a swarm: state.json, certificates, the store    <data-root>/swarm
-SwarmWork   what it does there: agent, dispatcher, orchestration
+SwarmNode   this node's swarm membership: state.json, certificates, the store    <data-root>/swarm
+SwarmWork   the components of its roles: agent, dispatcher, orchestration
 SwarmApi    what the API's routers call
 """
 

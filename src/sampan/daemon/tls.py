@@ -3,7 +3,7 @@
     --tls                     encrypted, anybody may connect
     --tlsverify               encrypted, for clients with a certificate that tlscacert signed
     neither                   plain: only on loopback addresses
-    --tls=false               plain on any address: asked for in so many words
+    --tls=false               plain on any address: an explicit opt-out
     --tlsverify=false         as --tls, on any address
 
 API access is equivalent to root, so a non-loopback address needs client certificates or one of the
@@ -114,7 +114,7 @@ def _load_pair(context: ssl.SSLContext, certificate: str, key: str) -> None:
 
 
 def _require_clients(context: ssl.SSLContext, authority: str) -> None:
-    """Require client certificates signed by the CA in the file `authority`."""
+    """Require client certificates signed by the CA in the file `ca_path`."""
     context.verify_mode = ssl.CERT_REQUIRED
     try:
         context.load_verify_locations(_check_readable(authority))

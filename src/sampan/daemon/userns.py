@@ -1,10 +1,10 @@
 """`userns-remap`: the containers' user namespace, and the layers as it sees them.
 
-    <exec-root>/shifted/             for the host's root alone
-    <exec-root>/shifted/snapshots    the snapshots once more, with shifted owners: containers' root
-                                     file systems are made of these
+    <exec-root>/shifted/             accessible only to the host's root
+    <exec-root>/shifted/snapshots    an idmapped mount of the snapshots; the containers' root
+                                     file systems are built from it
 
-Containers that run need neither the mount nor the process behind the namespace.
+Running containers need neither the mount nor the process behind the namespace.
 """
 
 import logging
@@ -45,8 +45,8 @@ class ClosedFolder(InvalidArgument):
 async def start_remapping(core: Core, runtimes: Runtimes, stack: AsyncExitStack) -> Remapping:
     """Set up the user namespace and the shifted layers of `userns-remap`, if it is on.
 
-    Pushes their undo on `stack`. Raises the errors of `find_ids`, Unavailable, NoShiftedOwners and
-    ClosedFolder.
+    Registers their cleanup on `stack`. Raises the errors of `find_ids`, Unavailable,
+    NoShiftedOwners and ClosedFolder.
     """
     view = core.instance.exec_root / "shifted/snapshots"
     await core.workers.run(_remove_view, view)  # left by a killed daemon

@@ -1,8 +1,8 @@
 """Build the engine's graph of objects, and start and stop its parts.
 
-Parts start in the order in which they need each other and stop in reverse; each pushes its own stop
-right after its start. `Daemon` is entered once per process. The graph itself is written down by
-subject beside this file: core, mechanisms, containers, images, building.
+Components start in dependency order and stop in reverse; each registers its cleanup right after it
+starts. `Daemon` is entered once per process. The graph itself is defined in sibling modules: core,
+mechanisms, containers, images, building.
 """
 
 import asyncio
@@ -68,7 +68,7 @@ log = logging.getLogger(__name__)
 class Daemon:
     """The engine of one instance and its API server (`server`, not yet listening).
 
-    Entering it provides the system and container routes; `complete` adds the rest.
+    Entering it provides the system and container routes; `finish_startup` adds the rest.
     """
 
     server: ApiServer
@@ -179,24 +179,27 @@ class Daemon:
         self._is_complete.set()
 
     async def _pull(self, name: Reference) -> None:
-        """Wait until `complete` has finished, then pull the image."""
+        """Wait until `finish_startup` has finished, then pull the image."""
         await self._is_complete.wait()
         assert self._rest is not None
         await self._rest.updates.pull(name)
 
     async def _ensure_room(self) -> None:
-        """Free disk space from the trash if needed. Does nothing before the late parts load."""
+        """Free disk space from the trash if needed.
+
+        Does nothing before the lazy components load.
+        """
         if self._rest is not None:
             await self._rest.images.sweeper.ensure_room()
 
     async def _stop_containers(self) -> None:
-        """Stop the containers, unless `live-restore` is on and the machine stays up."""
+        """Stop the containers, unless `live-restore` is on and the host keeps running."""
         config = self._config
         if not config.live_restore or await self._core.workers.run(is_machine_stopping):
             await self._containers.stopper.stop_all(config.shutdown_timeout)
 
     async def settle(self) -> None:
-        """Wait until a swarm that this node belongs to takes commands again."""
+        """Wait until a swarm that this node belongs to accepts commands again."""
         await self._swarm.settle()
 
     async def _suspend_restore(self) -> None:
@@ -205,16 +208,16 @@ class Daemon:
             await self._rest.backups.restores.suspend()
 
     async def _close_rest(self) -> None:
-        """Close the recorder and the registry clients, if the late parts were loaded."""
+        """Close the recorder and the registry clients, if the lazy components were loaded."""
         if self._rest is not None:
             await self._rest.recorder.recorder.aclose()
             await self._rest.registries.close()
 
     def _make_swarming(self) -> "SwarmWiring":
         """Import and build the parts of this node's swarm."""
-        from sampan.daemon.swarm_wiring import SwarmWiring  # swarm_backend.py says when
+        from sampan.daemon.swarm_wiring import SwarmWiring  # see swarm_backend.py
 
-        assert self._rest is not None  # only the late parts request the swarm
+        assert self._rest is not None  # only lazy components request the swarm
         return SwarmWiring(
             self._core, self._parts, self._rest.images, self._containers, self._system
         )
@@ -225,7 +228,7 @@ class Daemon:
         """Start the metrics server, which `stack` stops. Return None without `metrics-addr`."""
         if not self._config.metrics_addr:
             return None
-        from sampan.server.metrics import (  # who has them on pays
+        from sampan.server.metrics import (  # imported only if enabled
             EngineCounters,
             EngineMetrics,
             MetricsServer,
@@ -248,7 +251,7 @@ class Daemon:
         return metrics
 
     def _collect_facts(self) -> EngineFacts:
-        """Collect the engine's facts for /info, creating its id file if missing. Blocks."""
+        """Collect the engine's details for /info, creating its id file if missing. Blocks."""
         config = self._config
         instance = self._instance
         runtimes = self._parts.runtimes
@@ -326,7 +329,7 @@ class Daemon:
 
 
 async def _block_unrestored(core: Core) -> None:
-    """Keep containers off the data of unfinished restores. Call before restart policies act."""
+    """Block access to the data of unfinished restores. Call before restart policies act."""
     folder = core.instance.data_root / "backup"
     if await core.workers.run(folder.exists):  # skip these imports on engines without backups
         from sampan.engine.backups.restore_record import read_restores
@@ -336,7 +339,7 @@ async def _block_unrestored(core: Core) -> None:
 
 
 def _load_rest() -> "MakeRest":
-    """Import the late parts of the engine, two fifths of its modules. Blocks."""
+    """Import the engine's lazy components, two fifths of its modules. Blocks."""
     from sampan.daemon.late_parts import make_late_parts
 
     return make_late_parts

@@ -30,7 +30,7 @@ SIGNS = {
     "well": "healthy over succeeded",
 }
 _SIGN_OF = {kind: sign for sign, kinds in SIGNS.items() for kind in kinds.split()}
-_MARK_WIDTH = 2.0  # percent; facts that lie closer share a mark
+_MARK_WIDTH = 2.0  # percent; closer facts share a mark
 _TICKS = ((7200, 600, "%H:%M"), (2 * 86400, 3 * 3600, "%H:%M"), (math.inf, 4 * 86400, "%-d %b"))
 
 
@@ -48,7 +48,7 @@ def get_sign(fact: RecordedFact) -> str:
 
 
 def choose_tone(story: SubjectStory) -> str:
-    """Return the colour of a story's banner: red only while a problem is open."""
+    """Return the colour of a timeline's banner: red only while a problem is open."""
     if story.IsOpen or story.Related:
         return "fault"
     if story.Over:
@@ -73,7 +73,7 @@ def draw(
     """Plot the points' field `name` on a scale up to `top`, with gaps where nothing ran."""
     width = 1000 / len(list_slots(report))
     read = attrgetter(name)
-    gap_s = max(report.Step, 120)  # the recorder's minutes drift, and now and then skip a slot
+    gap_s = max(report.Step, 120)  # the recorder's minutes drift, and sometimes skip a slot
     runs: list[list[tuple[float, float]]] = []
     last_s = -math.inf
     for point in points:
@@ -91,7 +91,7 @@ def draw(
 
 
 def draw_small(report: LoadReport, points: Sequence[LoadPoint], name: str) -> Curve:
-    """Draw "Cpu" or "Memory" without a scale; small loads stay small."""
+    """Draw "Cpu" or "Memory" without a scale; small loads look small."""
     highest = max(map(attrgetter(name), points), default=0)
     return draw(
         report, points, name, max(highest * 1.1, 10) if name == "Cpu" else highest * 1.6 or 1

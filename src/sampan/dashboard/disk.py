@@ -18,7 +18,7 @@ _KINDS = {"ImageUsage": "Images", "ContainerUsage": "Containers", "VolumeUsage":
 
 
 class DiskMeter:
-    """`sizes` are the bytes by kind at `measured_s`; `failure` is that of the last attempt."""
+    """`sizes` are the bytes by kind at `measured_s`; `failure` is the last attempt's error."""
 
     def __init__(self, client: Client) -> None:
         self.sizes: dict[str, int] = {}

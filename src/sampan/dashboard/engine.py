@@ -87,7 +87,7 @@ class EngineReader:
         def call() -> None:
             try:
                 future.set_result(work())
-            except Exception as error:  # noqa: BLE001 - the caller's
+            except Exception as error:  # noqa: BLE001 - the caller raises it
                 future.set_exception(error)
 
         Thread(target=call, daemon=True).start()

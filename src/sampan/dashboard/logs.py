@@ -1,4 +1,4 @@
-"""Read and search the logs of a subject's containers, and the kept lines of its earlier runs."""
+"""Read and search the logs of a subject's containers, and the saved lines of its earlier runs."""
 
 import asyncio
 import re
@@ -57,7 +57,7 @@ async def read_logs(
     *,
     is_long: bool = False,
 ) -> list[ShownLog]:
-    """Return the last lines that contain `words`: the containers', then each ended run's."""
+    """Return the last lines with `search_text`: the containers', then each earlier run's."""
     sought = re.compile(f"({re.escape(words)})", re.IGNORECASE) if words else None
     most = _MORE_LINES if is_long else _SHOWN_LINES
     logs = [await _read_present(engine, containers, sought, most)] if containers else []

@@ -45,7 +45,7 @@ class CopyState:
         self.abandoned = threading.Event()
 
     def count(self, size_bytes: int) -> None:
-        """Add copied bytes. Raises Cancelled if the copy was abandoned."""
+        """Add copied bytes. Raises Cancelled if the copy was cancelled."""
         if self.abandoned.is_set():
             raise Cancelled("the copy was abandoned")
         self.done_bytes += size_bytes
@@ -54,7 +54,7 @@ class CopyState:
 async def report(
     work: Callable[[CopyState], Coroutine[Any, Any, str]],
 ) -> AsyncIterator[Progress]:
-    """Run a copy and yield its progress, then its result; closing the stream abandons it."""
+    """Run a copy and yield its progress, then its result; closing the stream cancels it."""
     progress = CopyState()
     task = asyncio.ensure_future(work(progress))
     try:
@@ -75,7 +75,7 @@ class VolumeCopier(ContainerVerb, kw_only=True):
     sweeper: TrashSweeper
 
     async def resume_paused(self) -> None:
-        """Unpause the containers that an earlier version paused for a copy. At start."""
+        """Unpause the containers that an earlier version paused for a copy. Call at startup."""
         for identifier, _ in await self.workers.run(self.paused.all):
             with suppress(Conflict, NotFound):
                 await self.pauser.unpause(identifier)
@@ -119,7 +119,7 @@ class VolumeCopier(ContainerVerb, kw_only=True):
         return await self.workers.run(read_all)
 
     async def snapshot(self, name: str, asked: str, progress: CopyState, *, pause: bool) -> str:
-        """Take a snapshot, and return its name."""
+        """Take a snapshot, publish its event, and return its name. `pause` pauses the writers."""
         async with self._copying(name) as (volume, place), self._drafting() as draft:
             snapshots = VolumeSnapshots(volume)
             chosen = await self.workers.run(snapshots.choose_name, asked)
@@ -236,7 +236,10 @@ class VolumeCopier(ContainerVerb, kw_only=True):
     async def _copy_volume(
         self, place: DataPlace, draft: Path, progress: CopyState, *, pause: bool
     ) -> None:
-        """Copy a volume's content into a draft, and sync that."""
+        """Copy a volume's content into a draft, and sync the draft.
+
+        Without `pause`, adds a warning to `progress` if containers could write meanwhile.
+        """
         writers = await self.claims.users.list_users([place])
         names = ", ".join(writer.known_name for writer in writers if not writer.state.paused)
         if names and not pause:
@@ -246,7 +249,7 @@ class VolumeCopier(ContainerVerb, kw_only=True):
     async def _copy(
         self, source: Path, draft: Path, progress: CopyState, still: Sequence[DataPlace] = ()
     ) -> None:
-        """Copy a tree into a draft while the writers of `still` are paused, and sync that.
+        """Copy a tree into a draft while the writers of `locations_to_pause` are paused; sync it.
 
         Raises NoSpace.
         """
@@ -254,6 +257,7 @@ class VolumeCopier(ContainerVerb, kw_only=True):
         async with self.claims.hold_intact(still):
             await self.sweeper.run_with_room(_copy_tree, source, draft, progress)
         await self.workers.run(sync_folder, draft)
+        # Raises Cancelled, so that the caller doesn't commit a cancelled copy.
         progress.count(0)
 
     def _check_room(self, source: Path, draft: Path) -> int:

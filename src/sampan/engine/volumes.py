@@ -1,9 +1,8 @@
 """Volumes as clients see them: create, inspect, list, remove, prune; with events and in-use checks.
 
-The data and documents belong to `volumes.store.VolumeStore`; who uses a volume is a question for
-the containers, asked through `VolumeUsers`. A volume that a container names (running or not) can't
-be removed, nor can one whose container is just being made (`held`); without containers it can,
-whatever is in it.
+The data and documents belong to `volumes.store.VolumeStore`; `VolumeUsers` reports which containers
+use a volume. A volume can't be removed if a container references it (running or not), or if its
+container is being created (`hold`). Any other volume can be removed, whatever it contains.
 """
 
 from collections import Counter
@@ -42,7 +41,7 @@ class VolumeInUse(Conflict):
 
 
 class VolumeUsers(Protocol):
-    """Knows which containers mount a volume; asked on the event loop."""
+    """Knows which containers mount a volume; called on the event loop."""
 
     def volumes_in_use(self) -> Mapping[str, list[str]]:
         """Map each volume's name to the containers that mount it, running or not."""
@@ -62,7 +61,7 @@ class Volumes(Collaborator, kw_only=True):
 
     @contextmanager
     def held(self, name: str) -> Iterator[None]:
-        """Keep a volume from being removed, for a container that is still being made."""
+        """Keep a volume from being removed, for example while its container is being created."""
         self._held[name] += 1
         try:
             yield
@@ -137,7 +136,7 @@ class Volumes(Collaborator, kw_only=True):
                 kept.clear()
 
     async def adopt(self, volume: LocalVolume, folder: Path) -> None:
-        """Make a volume of a directory that has its `_data`. Raises Conflict."""
+        """Turn a directory that contains `_data` into a volume. Raises Conflict."""
         async with self._locks.hold(volume.name):
             await self.workers.run(self.store.adopt, volume, folder)
         self.events.publish("volume", "create", volume.name, {"driver": volume.driver})
@@ -150,7 +149,8 @@ class Volumes(Collaborator, kw_only=True):
     async def rename(self, name: str, new: str, *, is_replaced: bool = False) -> None:
         """Rename a volume that no container uses. Raises NoSuchVolume and Conflict.
 
-        One that `is_replaced` leaves its stopped containers to its successor, and loses its labels.
+        With `is_replaced`, the volume loses its labels, and stopped containers may reference it:
+        they will use the volume that takes its name.
         """
         check_name(new)
         if name == new:
@@ -164,17 +164,17 @@ class Volumes(Collaborator, kw_only=True):
         self.events.publish("volume", "rename", new, {"driver": volume.driver, "oldName": name})
 
     async def disown(self, names: Sequence[str]) -> None:
-        """Let anonymous volumes outlive the container that they were made for."""
+        """Let anonymous volumes outlive the container that they were created for."""
         if names:
             await self.workers.run(self.store.disown, names)
 
     async def list_prunable(
         self, filters: Filters, leaving: AbstractSet[str] = frozenset()
     ) -> Sequence[LocalVolume]:
-        """Return the volumes that only containers in `leaving` use: anonymous ones, or `all`.
+        """Return the volumes that only containers in `ignored_users` use: anonymous ones, or `all`.
 
-        Volumes with options stay: their data lies elsewhere, and whoever names such a volume again
-        would silently get an empty directory of this machine. The volumes of jobs stay too.
+        Volumes of jobs are excluded. So are volumes with options: their data is stored elsewhere,
+        and a container that used the name again would silently get an empty local directory.
         """
         filters.check_keys(PRUNE_FILTERS)
         everything = filters.boolean("all")
@@ -192,10 +192,12 @@ class Volumes(Collaborator, kw_only=True):
         """Remove unused volumes: anonymous ones, or all with the filter `all=true`."""
         removed = []
         reclaimed = 0
-        chosen = await self.list_prunable(filters)  # measured first: the trash spares one burst
+        # Measure first: the trash protects the last burst of removals from eviction, and pauses
+        # between removals would split the burst.
+        chosen = await self.list_prunable(filters)
         sizes = await self.workers.run(lambda: list(map(self.store.usage_bytes, chosen)))
         for volume, size_bytes in zip(chosen, sizes, strict=True):
-            with suppress(VolumeInUse):  # by a container that came meanwhile
+            with suppress(VolumeInUse):  # by a container that was created meanwhile
                 await self.remove(volume.name, force=True)
                 removed.append(volume.name)
                 reclaimed += size_bytes

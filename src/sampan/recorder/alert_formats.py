@@ -23,7 +23,7 @@ GOOGLE_CHAT = "google-chat"
 NTFY = "ntfy"
 REFUSING_JSON = frozenset({DISCORD, GOOGLE_CHAT})
 
-# The host and the path of the URLs that the services hand out. Discord's `/slack` takes our JSON.
+# The host and the path of the URLs that the services issue. Discord's `/slack` takes our JSON.
 _URLS = {
     DISCORD: r"(\w+\.)?discord(app)?\.com/api(/v\d+)?/webhooks/\d+/[^/]+/?",
     SLACK: r"hooks\.slack(-gov)?\.com/services/.+",
@@ -100,7 +100,7 @@ def _render_google_chat(message: QueuedMessage) -> AlertRequest:
 
 
 def _render_ntfy(message: QueuedMessage) -> AlertRequest:
-    """Return plain text. ntfy makes an attachment of 4,096 bytes or more."""
+    """Return plain text. ntfy turns a body of 4,096 bytes or more into an attachment."""
     title = base64.b64encode(message.title[:200].encode()).decode()
     headers = {
         "Content-Type": "text/plain; charset=utf-8",

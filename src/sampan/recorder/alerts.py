@@ -39,7 +39,7 @@ from sampan.wire.recorder.records import ReceiverView
 
 log = logging.getLogger(__name__)
 
-HEARTBEAT_S = 45.0  # Uptime Kuma expects one every 60 s, unless it is told otherwise
+HEARTBEAT_S = 45.0  # Uptime Kuma expects one every 60 s, by default
 FIRST_RETRY_S = 2.0
 _LAST_RETRY_S = 120.0
 _GRACE_S = 3.0
@@ -52,7 +52,7 @@ def is_message_key(key: str) -> bool:
 
 
 class Alerts(Collaborator):
-    """`on_change` is called when `waiting` has to be stored again."""
+    """The receivers and their queues. Calls `on_change` when `queued` must be stored again."""
 
     path: Path
     workers: Workers
@@ -69,7 +69,7 @@ class Alerts(Collaborator):
     _editing: asyncio.Lock = field(default_factory=asyncio.Lock)
 
     async def reread(self) -> None:
-        """Read the receivers; if their file is damaged, keep those that are known."""
+        """Read the receivers; if their file is damaged, keep the current receivers."""
         with suppress(Unavailable):  # `status` reports the error
             async with self._editing:
                 self._use(await self._load())
@@ -148,7 +148,7 @@ class Alerts(Collaborator):
         )
 
     async def test(self, text: str) -> list[ReceiverView]:
-        """Send a message to one receiver or to all, now; return how each attempt went.
+        """Send a message to one receiver or to all, now; return each result.
 
         The backups' webhook expects only failures, so it is tried only if it is named.
         """
@@ -166,7 +166,7 @@ class Alerts(Collaborator):
         return any(receiver.gets_alerts for receiver in self._receivers.values())
 
     def put(self, message: QueuedMessage) -> None:
-        """Queue a message for each receiver. `deliver` sends it, once it has been stored."""
+        """Queue a message for each receiver. `start_delivery` sends it, once it has been stored."""
         for receiver in self._receivers.values():
             if receiver.gets_alerts:
                 self._queue(receiver, message)
@@ -185,7 +185,7 @@ class Alerts(Collaborator):
             del self.waiting[key]
 
     def drop_foreign_text(self, is_doomed: Callable[[str], bool]) -> None:
-        """Remove the output of some containers, by their id, from the waiting messages."""
+        """Remove the output of the containers whose id `is_selected` from the queued messages."""
         for key, message in self.waiting.items():
             if message.container is None or (message.container and is_doomed(message.container)):
                 self.waiting[key] = message.drop_foreign_text()
@@ -230,7 +230,7 @@ class Alerts(Collaborator):
     async def _send(self, receiver: AlertReceiver, message: QueuedMessage) -> bool:
         """Send a message. Return False if it must be retried later.
 
-        A message that is refused is tried again at once, without the container's output.
+        A message that is refused is retried immediately, without the container's output.
         """
         error = await self._try(receiver, message)
         if isinstance(error, DeliveryRefused):

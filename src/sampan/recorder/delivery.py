@@ -27,7 +27,7 @@ from sampan.wire.recorder.wording import MAIL_FORM
 
 LIMIT_S = 30.0
 _REFUSALS = frozenset({400, 413, 415, 422})  # permanent rejections of the message
-_MAYBE_REFUSALS = frozenset({403, 406, 500})  # as from a firewall that dislikes a log line
+_MAYBE_REFUSALS = frozenset({403, 406, 500})  # e.g. a firewall blocks a log line
 _WORTH_WAITING = frozenset({408, 429})
 _REASON_BYTES = 1000
 _LOOKS = {PROBLEM: "failure", RESOLVED: "success"}
@@ -227,7 +227,8 @@ async def _send_by_apprise(url: str, message: QueuedMessage) -> None:
     said = _find_complaint(output, url)
     match = _APPRISE_STATUS.search(said)
     status = int(match[1]) if match else 0
-    # One URL may have several chats. Those that took the message would get it at each attempt.
+    # One URL may have several chats. Those that accepted the message would get it again on each
+    # retry.
     if (400 <= status < 500 and status not in _WORTH_WAITING) or _UNKNOWN_MAILBOX.search(said):
         raise DeliveryRefused(f"Apprise failed: {said}", is_final=True)
     raise Unavailable(f"Apprise failed: {said}")

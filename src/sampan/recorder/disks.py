@@ -38,10 +38,10 @@ _WITHOUT_DATA = frozenset({"devtmpfs", "proc", "sysfs", "cgroup", "cgroup2", "ef
 class DiskSpace(Struct, frozen=True):
     free_bytes: int
     size_bytes: int
-    free_inodes: float  # as a share of all
+    free_inodes: float  # as a fraction of all inodes
 
     def is_low(self, spare_bytes: int, margin: float) -> bool:
-        """Return whether the disk is nearly full, even if `spare_bytes` more were freed."""
+        """Return whether the disk is nearly full, even if `reclaimable_bytes` more were freed."""
         low_bytes = min(self.size_bytes / 10, _LOW_BYTES)
         return (
             self.free_bytes + spare_bytes < low_bytes * margin

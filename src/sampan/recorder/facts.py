@@ -65,12 +65,13 @@ class Problem(Struct, frozen=True):
     ending: RecordedFact | None = None
     watch: str = ""  # the name of the watch that found it
     gravity: int = 0  # the severity of its worst failure; 0: unknown
-    told: tuple[str, ...] = ()  # the `What` of each fault that was announced
+    told: tuple[str, ...] = ()  # the `What` of each failure that was announced
     told_s: float = 0  # the time of its last message; 0: none, or unknown
     is_dismissed: bool = False
-    concerns: tuple[str, ...] = ()  # the services of a finding; their problems can't end before it
+    # The services of a finding; their problems can't resolve before it.
+    concerns: tuple[str, ...] = ()
     told_with: str = ""  # the service whose alerts include this finding
-    failed_update: RecordedFact | None = None  # a swarm's, which later faults must not hide
+    failed_update: RecordedFact | None = None  # in a swarm; later failures must not hide it
     is_superseded: bool = False  # an update or start failed, and the container was replaced
 
     def is_worsened_by(self, fault: RecordedFact, *, is_down: bool) -> bool:
@@ -111,13 +112,13 @@ def weigh(fault: RecordedFact, *, is_down: bool = False) -> int:
 
 
 def is_superseded_by(fault: RecordedFact, later: RecordedFact) -> bool:
-    """Return whether `fault` is a failed update or start whose container `later` replaced."""
+    """Return whether `failure` is a failed update or start whose container `later` replaced."""
     is_replacement = later.Kind in {CREATED, UPDATED} and later.Container == fault.Container
     return fault.Kind in {UPDATE_FAILED, START_FAILED} and is_replacement
 
 
 def is_update_owed(fault: RecordedFact, members: Sequence[Container]) -> bool:
-    """Return whether `fault` is a failed update, and no container has been replaced since."""
+    """Return whether `failure` is a failed update, and no container has been replaced since."""
     is_old = [member.created_ns / 1e9 < fault.Time for member in members]
     return fault.Kind == UPDATE_FAILED and bool(is_old) and all(is_old)
 
@@ -135,7 +136,7 @@ def add_text(fact: RecordedFact) -> RecordedFact:
 
 
 def drop_quote(fact: RecordedFact) -> RecordedFact:
-    """Return the fact, and the problem that it ends, without the output of a health check."""
+    """Return the fact, and the problem that it resolves, without the output of a health check."""
     if fact.Problem:
         return replace(fact, Problem=drop_quote(fact.Problem))
     if fact.Kind == UNHEALTHY:  # older releases didn't mark the quote

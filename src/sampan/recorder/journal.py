@@ -48,7 +48,7 @@ _EXPIRE_S = 600.0
 
 
 class RecorderJournal:
-    """`failure` says why the last write failed."""
+    """Buffers facts and events, and writes them. `failure` says why the last write failed."""
 
     def __init__(
         self,
@@ -125,7 +125,7 @@ class RecorderJournal:
                     self._events.append((*head, None, None, None, body, None))
                 if entry := self._narrator.tell(note):
                     entries.append(entry)
-            except Exception:  # one odd note mustn't cost the others
+            except Exception:  # one bad note must not drop the others
                 log.exception(fields("recorder.note_lost", action=event.action))
         excess_bytes = sum(map(_measure, self._events)) - self._settings.max_bytes // 4
         while excess_bytes > 0:
@@ -173,7 +173,7 @@ class RecorderJournal:
             self.failure = error.message
 
     def _write_some_events(self, state: Mapping[str, object]) -> None:
-        """Write the oldest events, at most a twentieth of the file, and make room for more."""
+        """Write the oldest events, up to a twentieth of the size limit; trim if more follow."""
         rows: list[Row] = []
         room_bytes = self._settings.max_bytes // 20
         for row in self._events:
@@ -188,8 +188,9 @@ class RecorderJournal:
             trimming.make_room(self.store, self._settings)
 
     def forget_output(self, is_doomed: Callable[[str], bool]) -> None:
-        """Delete the log lines and health checks' output of containers, by their id, and leave
-        no trace in the files. Raises Unavailable.
+        """Delete the log lines and health check output of the containers whose id `is_selected`.
+
+        No trace remains in the database files. Raises Unavailable.
         """
         statement = "SELECT id, body FROM records WHERE number = 0 AND kind IN (?, ?, ?)"
         changes = []
@@ -202,12 +203,13 @@ class RecorderJournal:
         self.store.delete_logs(is_doomed)
 
     def add_samples(self, samples: Mapping[str, Sequence[int]]) -> None:
+        """Store load samples and enforce the size limit, unless recording is disabled."""
         if samples and self._settings.keep_s:
             self.store.add_samples(time.time(), samples)
             trimming.make_room(self.store, self._settings)
 
     def expire(self, containers: Sequence[Container]) -> None:
-        """Delete what is too old, every few minutes. Subjects that have containers stay."""
+        """Delete what is too old, every few minutes. Subjects with containers are retained."""
         if self._expired_s is None or time.monotonic() - self._expired_s > _EXPIRE_S:
             self._expired_s = time.monotonic()
             trimming.expire(self.store, self._settings, time.time(), map(find_subject, containers))
@@ -215,9 +217,9 @@ class RecorderJournal:
     def read_events(
         self, after: int, span_ns: tuple[int, int], first: int
     ) -> tuple[int, list[EngineEvent]]:
-        """Return the next events of a time span from the row `after` on, and the last row's id.
+        """Return the next events of a time span after the row `after_id`, and the last row's id.
 
-        This daemon's events from the number `first` on are left out.
+        This daemon's events from `first_live_number` on are omitted.
         """
         statement = """SELECT id, body FROM records WHERE id > ? AND time BETWEEN ? AND ?
             AND number != 0 AND NOT (number >= ? AND number < ?) ORDER BY id LIMIT ?"""

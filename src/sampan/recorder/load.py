@@ -20,7 +20,7 @@ class LoadSampler:
 
     def __init__(self, layout: CgroupLayout) -> None:
         self._layout = layout
-        self._counters: dict[int, tuple[float, ...]] = {}  # of the last look, by the run's start
+        self._counters: dict[int, tuple[float, ...]] = {}  # from the last poll, by run
         self._looks: dict[str, list[tuple[int, ...]]] = {}
 
     def look(self, runs: Iterable[tuple[Container, str]]) -> None:

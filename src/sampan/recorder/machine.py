@@ -110,7 +110,7 @@ class MachineWatch(Collaborator, kw_only=True):
         return list(filter(None, (self._judge_memory(memory), self._judge_reboot())))
 
     def _judge_memory(self, memory: MemorySpace) -> ProblemFinding | None:
-        """Track low memory, and return a finding once it has persisted for `lasting_s`."""
+        """Track low memory, and return a finding once it has persisted long enough."""
         is_open = MEMORY in self.problems
         low_bytes = min(memory.size_bytes / 20, _LOW_BYTES) * (_MARGIN if is_open else 1)
         if memory.available_bytes >= low_bytes:

@@ -47,8 +47,8 @@ class QueuedMessage(AlertMessage, frozen=True, kw_only=True):
     opening: str = ""  # the text before the log lines
     plain_opening: str = ""  # the same without a health check's output
     command: str = ""
-    container: str | None = None  # whose lines and output the message has
-    backup: str = ""  # the id, in a message for the backups' webhook
+    container: str | None = None  # the container whose output the message includes
+    backup: str = ""  # the id, in a message for the backup webhook
 
     def drop_foreign_text(self) -> "QueuedMessage":
         """Return the message without log lines and without a health check's output."""
@@ -111,7 +111,7 @@ def disarm(text: str) -> str:
 
 
 def _disarm_foreign(text: str) -> str:
-    """Disarm a container's output; chats would also link the bare host names in it."""
+    """Neutralize a container's output, including bare host names, which chats would link."""
     return _HOST_DOT.sub(f".{_BREAK}", disarm(text.replace("`", "'")))
 
 

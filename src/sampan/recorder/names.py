@@ -19,11 +19,11 @@ _SEARCHES = (
     # A Compose project's job, without the project.
     f"{_NAMED} name LIKE 'job %' AND substr(name, -length(?1) - 1) = '.' || ?1",
 )
-_LIKENESS = 0.65  # of three letters of which two are swapped
+_LIKENESS = 0.65  # accepts three letters with two of them swapped
 
 
 class NothingRecorded(NotFound):
-    """`nearest` is a name that looks like the asked one, or ""."""
+    """No subject matches the name. `nearest` is a similar name, or ""."""
 
     def __init__(self, text: str, nearest: str) -> None:
         guess = f": did you mean {nearest}?" if nearest else ""

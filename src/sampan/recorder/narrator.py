@@ -1,4 +1,4 @@
-"""Turn events and notes into facts: what they mean for their subject, in words.
+"""Translate events and notes into facts, which describe what happened to a subject.
 
 A fact states only what the engine observed. An exit counts as requested if a stop was recorded, or
 if a client's signal arrived just before it. Runs in a worker thread, one batch at a time.
@@ -28,8 +28,8 @@ from sampan.wire.recorder.wording import format_bytes, format_span
 BACKUP = "the backup"
 RESTORE_TEST = "the restore test"
 _SOON_NS = 30 * NANOS  # an exit this soon after a signal or OOM event is attributed to it
-_STOP_NS = 3600 * NANOS  # after which a stop signal was ignored
-_SHORT_RUN_S = 10  # runs that end sooner, again and again, are a crash loop with any status
+_STOP_NS = 3600 * NANOS  # an older stop signal counts as ignored
+_SHORT_RUN_S = 10  # repeated shorter runs are a crash loop with any status
 _KILLED = 128 + signal.SIGKILL
 _ENDING_SIGNALS = {signal.SIGINT, signal.SIGQUIT, signal.SIGKILL, signal.SIGTERM}
 _MAX_DATA_LENGTH = 1000  # of the text that lists a failed update's volumes and snapshots
@@ -58,7 +58,7 @@ RollbackCheck = Callable[[Container, str], bool]
 class ImageVersion(Struct, frozen=True):
     name: str
     id: str
-    version: str = ""  # by the image's label
+    version: str = ""  # from the image's label
     container_id: str = ""  # of the container that was created from it; "" in older records
 
 
@@ -73,7 +73,7 @@ class FactEntry(Struct, frozen=True):
     lines: Sequence[JsonLogRecord] | None = None
     watch: str = ""  # the watch that found the failure
     concerns: tuple[str, ...] = ()  # the services that its finding names
-    is_down: bool = False  # a failed update has left the service without a container that runs
+    is_down: bool = False  # a failed update has left the service without a running container
     is_swarm_update: bool = False  # the fact is a swarm service's failed update
 
 
@@ -83,7 +83,7 @@ def read_version(container: Container) -> ImageVersion:
 
 
 def name_change(old: ImageVersion, new: ImageVersion, *, is_rollback: bool = False) -> str:
-    """Return "from 1.4.1 to 1.5.0", by the shortest names that tell two images apart.
+    """Return "from 1.4.1 to 1.5.0", by the shortest names that distinguish two images.
 
     Two builds with the same name have only their IDs: "to a new image of shop-web (d84b45eeb8e4)".
     """
@@ -106,7 +106,7 @@ def name_change(old: ImageVersion, new: ImageVersion, *, is_rollback: bool = Fal
 
 
 class EventTranslator:
-    """`swap_image` stores a subject's image and returns the one before, if there was one."""
+    """Turns notes into facts. `swap_image` stores a subject's image and returns the previous."""
 
     def __init__(
         self,
@@ -186,7 +186,7 @@ class EventTranslator:
 
     def _is_quiet(self, container: Container, fact: RecordedFact, note: EventNote) -> bool:
         """Return whether the fact must neither open nor resolve a problem."""
-        if fact.Kind == facts.STOPPED:  # by the engine, which doesn't make a problem go away
+        if fact.Kind == facts.STOPPED:  # a stop by the engine doesn't resolve a problem
             sent = self._signals.get(container.id)
             return bool(container.succession or (sent and sent.cause.reason in _NO_WISH))
         if fact.Kind == facts.START_FAILED and note.event.cause.reason != RESTART_POLICY:
@@ -217,7 +217,7 @@ class EventTranslator:
             return self._tell_creation(subject, container, by)
         if action == "rename" and not given["oldName"].endswith(f"_{container.name}"):
             return facts.OTHER, "was renamed", f" from {given['oldName'][1:]}{by}"
-        if action == "stop" and container.id not in self._signals:  # between two of its runs
+        if action == "stop" and container.id not in self._signals:  # stopped between two runs
             return facts.STOPPED, "was stopped", by
         if action == "start" and event.cause.reason == RESTART_POLICY:
             return facts.RESTARTED, "was started", by
@@ -311,7 +311,7 @@ class EventTranslator:
 
 
 def _find_former(container: Container, event: EngineEvent) -> str:
-    """Return the subject that a lone container had before this event, if that is a `rename`."""
+    """Return a standalone container's previous subject if the event is a `rename`, or ""."""
     if event.action != "rename" or find_subject(container) != container.name:
         return ""
     return event.attributes["oldName"].removeprefix("/")
@@ -327,7 +327,7 @@ def _word_backup(action: str, result: str) -> str:
 def _tell_note(container: Container, event: EngineEvent) -> _Told | None:
     """Describe a wait, failed start, failed update or health change; None for other notes."""
     given = event.attributes
-    if event.action == "wait" and container.kind is not TASK:  # which its node awaits
+    if event.action == "wait" and container.kind is not TASK:  # the node always awaits tasks
         return facts.AWAITED, "", ""
     if event.action == "start_failed":
         return _tell_failed_start(container, given)
@@ -360,7 +360,7 @@ def _tell_failed_start(container: Container, given: Mapping[str, str]) -> _Told:
 
 
 def _read_output(container: Container, given: Mapping[str, str]) -> str:
-    """Return a health check's output, unless nothing of the container is to be kept."""
+    """Return a health check's output, or "" if the container opts out of the trash."""
     is_private = container.own_labels.get(TRASH) == "false"
     return "" if is_private else clean(given["output"].strip(), 200)
 

@@ -1,7 +1,7 @@
 """Track the open problems, one per subject, from opening to resolution. No I/O.
 
-    a fault --> open --(settled)--> announced --+--> the subject has run well for the calm time
-                  ^-- a worse fault --'         +--> it was stopped or removed, and stays so
+    failure --> open --(settled)--> announced --+--> the subject was healthy for `calm_s`
+                  ^-- worse failure --'         +--> it remains stopped or removed
                                                 '--> a `succeeded`, for a `failed`
 
 A finding caused by a service's failed update is included in that service's alerts. A dismissed
@@ -30,10 +30,10 @@ _MOST_TOLD = 10
 
 class Problems:
     def __init__(self, settings: RecorderSettings) -> None:
-        self.open: dict[str, Problem] = {}  # with the dismissed ones
+        self.open: dict[str, Problem] = {}  # includes dismissed problems
         self._settings = settings
         self._opened_s: dict[str, float] = {}
-        self._well_s: dict[str, tuple[bool, float]] = {}  # whether it runs, and since when it's so
+        self._well_s: dict[str, tuple[bool, float]] = {}  # (is running, since when)
         self._awaited: set[str] = set()  # containers whose exit a client waits for
 
     def list_shown(self) -> dict[str, Problem]:
@@ -74,7 +74,7 @@ class Problems:
         problem = known if known and not known.is_dismissed else Problem(fault, fault.Time, 0)
         if problem.is_announced and problem.is_worsened_by(fault, is_down=entry.is_down):
             problem = replace(problem, is_announced=False)
-        if entry.is_swarm_update:  # no crash says that the release isn't live
+        if entry.is_swarm_update:  # nothing else reports that the release isn't live
             problem = replace(problem, is_announced=False, failed_update=fault)
         self.open[subject] = replace(
             problem,
@@ -96,7 +96,7 @@ class Problems:
         return fault.Time - before.Time > 3600 or replace(before, Time=fault.Time) != fault
 
     def _take_change(self, problem: Problem, fact: RecordedFact) -> None:
-        """Note a stop, removal, replacement, start or success of a subject that has a problem."""
+        """Apply a stop, removal, replacement, start or success of a subject that has a problem."""
         is_removal = fact.Kind == facts.REMOVED and fact.ContainerId == problem.fault.ContainerId
         if is_removal and self._is_awaited(problem):
             self._forget(fact.Subject)  # the client has seen the status: it was a foreground run
@@ -201,13 +201,13 @@ class Problems:
         )
 
     def drop_quotes(self, is_doomed: Callable[[str], bool]) -> None:
-        """Remove the health checks' output of some containers, by their id."""
+        """Remove the health check output of the containers whose id `is_selected`."""
         for subject, problem in self.open.items():
             if is_doomed(problem.fault.ContainerId):
                 self.open[subject] = replace(problem, fault=facts.drop_quote(problem.fault))
 
     def list_followers(self) -> set[str]:
-        """Return the subjects whose end needs no message, since that of their service follows."""
+        """Return the subjects whose resolution needs no alert: their service's alert covers it."""
         return {key for key, problem in self.open.items() if self._is_told_with_other(problem)}
 
     def end_reported(self) -> list[RecordedFact]:
@@ -219,7 +219,7 @@ class Problems:
         return ends
 
     def end_succeeded(self, successes: Sequence[RecordedFact]) -> list[RecordedFact]:
-        """End the announced problems of swarm jobs that have succeeded since; return the ends."""
+        """Resolve announced problems of swarm jobs that succeeded since; return the resolutions."""
         ends = []
         for success in successes:
             problem = self.open.get(success.Subject)
@@ -237,7 +237,7 @@ class Problems:
         """Resolve problems whose subjects were healthy long enough; return the resolutions.
 
         `swarm` has the swarm's subjects with their outages; it is None unless this is a manager.
-        The problems of `held` subjects stay open, and so do those that a finding concerns.
+        The problems of `pinned` subjects remain open, and so do those that a finding concerns.
         """
         held = set(held).union(*(problem.concerns for problem in self.open.values()))
         self._awaited &= {container.id for container in containers} | self._list_faulty()
@@ -274,7 +274,7 @@ class Problems:
             return replace(ending, Detail=f"{old}, after {calm} without a failure")
         if problem.ending:
             return problem.ending
-        # A stop after a crash is no event, and a killed daemon may have lost one.
+        # A stop after a crash emits no event, and a killed daemon may have lost one.
         if members and all(_is_stopped(member, fault) for member in members):
             return replace(ending, Kind=facts.STOPPED, What="was found stopped")
         is_task = any(member.kind is TASK for member in members)

@@ -51,7 +51,7 @@ if TYPE_CHECKING:
 log = logging.getLogger(__name__)
 
 GATHER_S, _PAUSE_S = 2.0, 0.1  # batching delay; minimum interval between writes
-_SITES = "sites"  # the name of their watch
+_SITES = "sites"  # the watch's name
 _NOTES_AT_ONCE = 500
 _LOOKS_IN_A_SAMPLE = 4
 
@@ -68,7 +68,7 @@ class Recorder(ContainerVerb, kw_only=True, dict=True):
     _writing: asyncio.Lock = field(default_factory=asyncio.Lock)
     _is_restored: bool = False
     _looks: int = 0
-    _sites: "SiteWatch | None" = None  # made for the first domain
+    _sites: "SiteWatch | None" = None  # created for the first domain
 
     def __post_init__(self) -> None:
         root = self.paths.data_root
@@ -129,7 +129,7 @@ class Recorder(ContainerVerb, kw_only=True, dict=True):
         end = note.end
         is_passing = note.container.auto_remove if note.container else event.number
         is_fault = end.status.code and not end.is_asked if end else not event.number
-        if event.action == "wait":  # of each foreground run
+        if event.action == "wait":  # sent for each foreground run
             is_fault = False
         if (
             len(self.events.notes) > _NOTES_AT_ONCE
@@ -146,7 +146,7 @@ class Recorder(ContainerVerb, kw_only=True, dict=True):
         self._urgent.set()
 
     async def flush(self) -> None:
-        """Bring the file and the problems up to date, as far as the disk allows."""
+        """Apply pending notes to the problems and write them; a write error is not raised."""
         async with self._writing:
             await self._take_notes()
             await self._write()
@@ -194,8 +194,9 @@ class Recorder(ContainerVerb, kw_only=True, dict=True):
         await self.workers.run(self.journal.store.close)
 
     async def forget_logs(self, identifiers: Sequence[str] | None) -> None:
-        """Delete the log lines and the health checks' output of these containers, or of all that
-        were removed: from the history, the open problems and the waiting messages.
+        """Delete the log lines and health check output of containers; None means all removed ones.
+
+        This covers the history, the open problems and the queued messages. Raises Unavailable.
         """
         present = {container.id for container in self.registry.list_all()}
 
@@ -212,11 +213,11 @@ class Recorder(ContainerVerb, kw_only=True, dict=True):
     async def _work(self, *, looks: bool) -> None:
         """Process notes, announce and resolve problems, store the state, and start deliveries.
 
-        With `looks`, also run the periodic poll and send reminders.
+        With `should_poll`, also run the periodic poll and send reminders.
         """
         async with self._writing:
             await self._take_notes()
-            await self._write()  # messages are made from the file
+            await self._write()  # alerts are built from the database
             ends = await self._look() if looks else []
             ends += self.problems.end_succeeded(self.swarm.list_successes())
             news = self.problems.announce_due(time.monotonic(), time.time())
@@ -267,7 +268,10 @@ class Recorder(ContainerVerb, kw_only=True, dict=True):
             self.journal.add(entry)
 
     def _restore(self, containers: Sequence[Container]) -> set[str]:
-        """Load the state. Return the containers whose end a killed daemon didn't record. Blocks."""
+        """Load the state.
+
+        Return the containers whose exit a killed daemon didn't record. Blocks.
+        """
         with suppress(Unavailable):
             problems, messages = self.journal.load_state()
             if full := problems.get(disks.DATA_DISK):  # older releases had no watches
@@ -312,7 +316,7 @@ class Recorder(ContainerVerb, kw_only=True, dict=True):
         return change is not None and change.Command == "rollback"
 
     def open_stories(self) -> "Stories":
-        from sampan.recorder.story import Stories  # only engines with something to tell load it
+        from sampan.recorder.story import Stories  # loaded on first use
 
         return Stories(
             self.journal.store,
@@ -322,7 +326,7 @@ class Recorder(ContainerVerb, kw_only=True, dict=True):
             self.histories,
         )
 
-    # --- looks ------------------------------------------------------------------------------------
+    # --- polls ------------------------------------------------------------------------------------
 
     async def _look(self) -> list[RecordedFact]:
         """Measure the load, reload receivers, probe sites, and return problem resolutions."""
@@ -352,7 +356,7 @@ class Recorder(ContainerVerb, kw_only=True, dict=True):
             self.journal.expire(containers)
 
     async def _find_outages(self) -> list[ProblemFinding]:
-        """Ask the sites' watch, which is made once there is a domain or a problem of one."""
+        """Return site outages; create the site watch once there is a domain or a site problem."""
         if self._sites is None:
             has_domain = any(DOMAIN in container.own_labels for container in self.registry.list())
             has_problem = any(problem.watch == _SITES for problem in self.problems.open.values())
@@ -366,7 +370,7 @@ class Recorder(ContainerVerb, kw_only=True, dict=True):
         return self._sites.find()
 
     def _word_outages_end(self, subject: str) -> str:
-        assert self._sites is not None  # it is made for any such problem
+        assert self._sites is not None  # it exists whenever a site has a problem
         return self._sites.word_end(subject)
 
     async def _find_damage(self) -> list[ProblemFinding]:
@@ -382,7 +386,7 @@ class Recorder(ContainerVerb, kw_only=True, dict=True):
 
 
 async def _wait(event: asyncio.Event, limit_s: float) -> None:
-    """Wait for the event, and return without an error after `limit_s`."""
+    """Wait for the event, and return without an error after `timeout_s`."""
     with suppress(TimeoutError):
         async with asyncio.timeout(limit_s):
             await event.wait()

@@ -120,13 +120,13 @@ async def _ask(adviser: Callable[[], Awaitable[Sequence[Advice]]]) -> Sequence[A
 
 
 def _read_recent(stories: Stories) -> tuple[list[RecordedFact], list[RecordedFact]]:
-    """Return the last day's updates and ended problems, and each subject's last failed update."""
+    """Return the last day's updates and resolutions, and each subject's last failed update."""
     kinds = facts.UPDATED, facts.BOOTED, facts.OVER
     recent = stories.read_facts("kind IN (?, ?, ?) AND time > ?", *kinds, time.time() - DAY_S)[
         -100:
     ]
     for at, event in enumerate(recent):
-        if event.Problem:  # it is over: `why` has the details
+        if event.Problem:  # resolved: `why` has the details
             brief = replace(event.Problem, Detail=re.split("[:,]", event.Problem.Detail)[0])
             recent[at] = replace(event, Problem=brief)
     failed = {fact.Subject: fact for fact in stories.read_facts("kind = ?", facts.UPDATE_FAILED)}
@@ -175,13 +175,13 @@ async def _advise_on_alerts(recorder: Recorder) -> list[Advice]:
 async def report_load(
     recorder: Recorder, subjects: Sequence[str], span_s: tuple[float, float], points: int
 ) -> LoadReport:
-    """Return up to about that many points of the subjects' load; without subjects, of all."""
+    """Return about `points` load samples for each subject, or for all if `subjects` is empty."""
     now_s = time.time()
     since_s = max(span_s[0], now_s - recorder.settings.keep_s)
     until_s = min(span_s[1], now_s)
     query = partial(recorder.workers.run, recorder.journal.store.query)
     firsts = [(await query(_FIRST, step))[0][0] or now_s for step in STEPS_S]
-    # Slots are of use if they reach back to `since`, or as far as the longest ones do.
+    # A resolution is usable if its data reaches back to `since`, or as far as the coarsest.
     kept = [
         step
         for step, at in zip(STEPS_S, firsts, strict=True)

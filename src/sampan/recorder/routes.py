@@ -1,9 +1,9 @@
-"""The recorder's routes. wire/recorder/records.py has their answers.
+"""The recorder's routes. wire/recorder/records.py defines their responses.
 
     GET /sampan/status;  GET /sampan/subjects
-    GET /sampan/history?name=&since=&until=&limit=    a story with its last `limit` facts;
+    GET /sampan/history?name=&since=&until=&limit=    a timeline with its last `limit` facts;
                                                       with `near=1` also for a misspelt name
-    GET /sampan/history/log?name=&number=             the kept lines of a run; by default the last
+    GET /sampan/history/log?name=&number=             a run's saved log lines; by default the last
     GET /sampan/load?name=&since=&until=&points=      `name` repeats; without it, all subjects
     GET, POST, DELETE /sampan/alerts?id=              receivers;  POST /sampan/alerts/test?id=
     POST /sampan/alerts/dismiss?name=                 dismisses a problem
@@ -156,11 +156,11 @@ class RecorderRouter(Collaborator, kw_only=True):
     async def read_events(
         self, span_ns: tuple[int, int], first: int
     ) -> AsyncIterator[list[EngineEvent]]:
-        """Yield the recorded events of a time span, but not this daemon's from `first` on."""
+        """Yield a time span's recorded events, except this daemon's from `first_live_number` on."""
         recorder = self.recorder
         after = -1
         await recorder.flush()
-        with suppress(Unavailable):  # clients get the newer events all the same
+        with suppress(Unavailable):  # clients still get the newer events
             while after:
                 read = recorder.journal.read_events
                 after, events = await recorder.workers.run(read, after, span_ns, first)

@@ -1,11 +1,11 @@
 """The recorder's SQLite file. All methods block, and any thread may call them.
 
-    records    events (`number` > 0) and facts, in the order of their arrival, with kept log lines
-    subjects   each subject's image, and its first and last sign of life
+    records    events (`number` > 0) and facts, in arrival order, with saved log lines
+    subjects   each subject's image, and when it was first and last seen
     samples    the load, summed into slots of a minute, ten minutes and an hour
-    state      open problems and waiting messages
+    state      open problems and queued messages
     requests   each domain's requests, in slots like the samples
-    marks      what the watches remember: the last boot, and the sites that were once well
+    marks      what the watches remember: the last boot, and the sites that were once healthy
 
 Containers don't depend on this file, so every failure raises `Unavailable`, which the recorder
 tolerates. A file that SQLite finds corrupt is moved aside and replaced by a new one. No other error
@@ -33,8 +33,8 @@ from sampan.lib.sqlitespare import reserve_log
 log = logging.getLogger(__name__)
 
 VERSION = 1
-STEPS_S = {60: 12 * 3600, 600: 3 * 86400, 3600: 10**10}  # of samples, and how long each is kept
-_LOG_BYTES = 1 << 20  # reserved, so that the first faults on a full disk are recorded
+STEPS_S = {60: 12 * 3600, 600: 3 * 86400, 3600: 10**10}  # sample step: retention
+_LOG_BYTES = 1 << 20  # reserved, so that the first failures on a full disk are recorded
 _SETUP = f"""
 PRAGMA auto_vacuum = INCREMENTAL; PRAGMA journal_mode = WAL;
 PRAGMA synchronous = NORMAL; PRAGMA secure_delete = ON; PRAGMA cache_size = -128;
@@ -54,7 +54,7 @@ CREATE TABLE state (key TEXT PRIMARY KEY, body BLOB);
 PRAGMA user_version = {VERSION};
 COMMIT
 """
-# Releases that don't know these tables leave them alone, so the version stays.
+# Releases that don't know these tables ignore them, so the schema version is unchanged.
 _ADDITIONS = """
 CREATE TABLE IF NOT EXISTS marks (key TEXT PRIMARY KEY, value TEXT) WITHOUT ROWID;
 CREATE TABLE IF NOT EXISTS requests (step, slot, domain, count, errors, milliseconds,
@@ -71,7 +71,7 @@ _ADD_SAMPLE = """INSERT INTO samples
     memory = memory + ?7, memory_peak = max(memory_peak, ?8), memory_limit = ?9,
     received = received + ?10, sent = sent + ?11"""
 _DAMAGE = ("SQLITE_CORRUPT", "SQLITE_NOTADB")
-_ASIDE = ".damaged-"  # and the time
+_ASIDE = ".damaged-"  # followed by the time
 
 Row = tuple[object, ...]
 Stored = TypeVar("Stored")
@@ -86,7 +86,7 @@ def decode_row(body: bytes, kind: type[Stored]) -> Stored | None:
 
 
 class RecorderStore:
-    """`saved` is the state as the file has it."""
+    """The recorder's database. `saved_state` is the content of the `state` table."""
 
     def __init__(self, path: Path) -> None:
         self.path = path
@@ -157,7 +157,7 @@ class RecorderStore:
     def write(
         self, records: Sequence[Row], images: Sequence[Row], state: Mapping[str, object]
     ) -> None:
-        """Add records and subjects' images, and bring the stored state up to date: all or none."""
+        """Add records and subjects' images, and update the stored state, in one transaction."""
         with self.using() as connection:
             connection.executemany(_ADD_RECORD, records)
             names = dict.fromkeys(row[0] for row in records) | {row[0]: row[1] for row in images}
@@ -190,11 +190,12 @@ class RecorderStore:
             connection.executemany("INSERT OR REPLACE INTO marks VALUES (?, ?)", marks.items())
 
     def delete_logs(self, is_doomed: Callable[[str], bool]) -> None:
-        """Delete the kept lines of containers, by their id, and leave no trace in the files."""
+        """Delete the saved log lines of the containers whose id `is_selected`, leaving no trace."""
         with self._lock:
             rows = self.query("SELECT id, container FROM records WHERE log NOT NULL")
             with self.using() as connection:
                 doomed = [(key,) for key, container in rows if is_doomed(container)]
                 connection.executemany("UPDATE records SET log = NULL WHERE id = ?", doomed)
+            # The WAL still contains the deleted lines. Truncating it also frees the reserved space.
             self.query("PRAGMA wal_checkpoint(TRUNCATE)")
             reserve_log(self.path, _LOG_BYTES)

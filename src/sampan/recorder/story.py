@@ -48,7 +48,7 @@ _RETOLD = {facts.OOM: {facts.MEMORY}, facts.SUCCEEDED: ENDINGS, facts.FAILED: fa
 _CHANGES = f"'{facts.UPDATED}', '{facts.CHANGED}', '{facts.UPDATE_FAILED}'"
 _CONTEXTS = {facts.REMOVED: f"'{facts.STOPPED}', '{facts.FINISHED}'", facts.UPDATE_FAILED: "''"}
 _STARTS = frozenset({facts.STARTED, facts.RESTARTED})
-_MAX_REPLICAS = 3  # that are examined; replicas have the same configuration
+_MAX_REPLICAS = 3  # to diagnose; replicas have the same configuration
 _COLOURS = re.compile(r"\x1b\[[0-9;?]*[A-Za-z]")
 
 
@@ -60,7 +60,7 @@ class Stories(Collaborator):
     histories: ProjectHistories
 
     def read_facts(self, condition: str, *values: object) -> list[RecordedFact]:
-        """Return the newest facts that meet a condition in SQL, oldest first. Blocks."""
+        """Return the newest facts that match an SQL condition, oldest first. Blocks."""
         statement = f"""SELECT id * (typeof(log) = 'blob'), body FROM records WHERE number = 0
             AND {condition} ORDER BY id DESC LIMIT {_MOST_FACTS}"""  # noqa: S608 - ours
         subject_facts = []
@@ -153,7 +153,7 @@ class Stories(Collaborator):
         return [problem.summarize() for problem in problems if subject in problem.concerns]
 
     async def _tell_project(self, project: str, since_s: float, until_s: float) -> SubjectStory:
-        """Return the story of the project's most troubled service, with the facts of all."""
+        """Return the timeline of the project's worst service, with the facts of all services."""
         subjects = await self.logs.workers.run(names.list_services, self.store, project)
         stories = [await self.tell(subject, since_s, until_s) for subject in subjects]
         told = chain.from_iterable(story.Facts for story in stories)
@@ -171,7 +171,7 @@ class Stories(Collaborator):
     def _read_story(
         self, subject: str, headline: RecordedFact | None, since_s: float, end_s: float
     ) -> SubjectStory:
-        """Read the facts, and the headline's cause and kept lines. Blocks."""
+        """Read the facts, and the headline's cause and saved log lines. Blocks."""
         is_open = headline is not None
         try:
             told = self._read_past(subject, since_s, end_s)
@@ -207,7 +207,7 @@ class Stories(Collaborator):
             last = renames[-1]
             own = self.read_facts(condition, last.Former, since_s, last.Time)
             spans += [last.Former, since_s, last.Time]
-        if own is not told:  # in the order of recording: the clock may have been set back
+        if own is not told:  # in the order of recording: the clock may have gone backward
             either = " OR ".join([condition] * (len(spans) // 3))
             told = self.read_facts(f"({either})", *spans)
         return [replace(fact, Subject=subject) for fact in told]
@@ -256,7 +256,7 @@ class Stories(Collaborator):
             yield Advice(clean(f"{finding.Subject} {finding.What}"), finding.Command)
         if members and updates and not findings and _is_blamed(updates[-1], headline):
             changes = self.histories.list_changes(members[0].history_key)
-            if changes and 0 <= updates[-1].Time - changes[-1].Time < 3600:  # so it is that update
+            if changes and 0 <= updates[-1].Time - changes[-1].Time < 3600:  # it is the same update
                 words = ("compose -p", project, "rollback") if project else ("updates rollback",)
                 change = "rollback" if changes[-1].Command == "rollback" else "update"
                 yield Advice(f"Undo the {change}", make_command(*words, service))
@@ -279,7 +279,7 @@ class Stories(Collaborator):
             yield Advice("Restore it", make_command("trash restore", short(last)))
 
     async def make_message(self, fact: RecordedFact, *, is_reminder: bool) -> QueuedMessage:
-        """Return the alert for a problem that begins, or for the fact that ends one."""
+        """Return the alert for an open problem, or for the fact that resolves one."""
         if fact.Problem:
             return make_message(fact)
         story = await self._tell_subject(fact.Subject, self.problems.get(fact.Subject))
@@ -293,7 +293,7 @@ class Stories(Collaborator):
 
 
 def _add_facts(story: SubjectStory, more: Sequence[RecordedFact]) -> SubjectStory:
-    """Return a story with further facts among its own, which keep their order."""
+    """Return the timeline with `extra` merged in by time; its facts keep their order."""
     by_time = attrgetter("Time")
     return replace(story, Facts=list(merge(story.Facts, sorted(more, key=by_time), key=by_time)))
 
@@ -311,7 +311,7 @@ def _find_end(told: Sequence[RecordedFact], headline: RecordedFact) -> RecordedF
 
 
 def choose_headline(told: Sequence[RecordedFact], oldest_s: float) -> RecordedFact | None:
-    """Return the most important of a subject's facts; faults before `oldest_s` may be stale."""
+    """Return the most important of a subject's facts; failures before `oldest_s` may be stale."""
     fault = None
     done = None
     is_recovered = False
@@ -333,19 +333,19 @@ def choose_headline(told: Sequence[RecordedFact], oldest_s: float) -> RecordedFa
 
 
 def _is_retry(fault: RecordedFact, later: RecordedFact) -> bool:
-    """Return whether `fault` is a failed start, and a user has since started that container."""
+    """Return whether `failure` is a failed start, and a user has since started the container."""
     is_start = later.Kind == facts.STARTED and later.ContainerId == fault.ContainerId
     return fault.Kind == facts.START_FAILED and is_start
 
 
 def _is_blamed(update: RecordedFact, headline: RecordedFact) -> bool:
-    """Return whether an update took place, as the headline or in the day before a failure."""
+    """Return whether a successful update is the headline, or preceded its failure within a day."""
     first_s = headline.Since - DAY_S if headline.Since else headline.Time
     return update.Kind == facts.UPDATED and first_s <= update.Time <= headline.Time
 
 
 def _is_sequel(done: RecordedFact | None, fact: RecordedFact) -> bool:
-    """Return whether a fact merely completes an update: the new start, the old container's end."""
+    """Return whether a fact merely completes an update: the new start, or the old stop."""
     if done is None or fact.Time - done.Time > 600:
         return False
     is_other = fact.ContainerId != done.ContainerId

@@ -1,4 +1,4 @@
-"""List the subjects with their containers: less than `ps` tells, and no labels."""
+"""List the subjects with their containers: less detail than `ps`, and no labels."""
 
 from contextlib import suppress
 

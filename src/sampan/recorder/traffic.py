@@ -27,7 +27,7 @@ def list_names(subject: str, members: Iterable[Container]) -> list[str]:
 
 
 def read_series(store: RecorderStore, name: str, slots: range, slot_s: int) -> RequestSeries:
-    """Return a domain's points at the times of `slots`, from the sums of that length."""
+    """Return a domain's points at the times of `slots`, from the `slot_s` resolution."""
     rows = store.query(_POINTS, slots.start, slot_s, slots.step, slots.stop - 1, name)
     return RequestSeries(name, [RequestPoint(*row) for row in rows])
 

@@ -29,7 +29,7 @@ _OF_SUBJECTS = "subject IN (SELECT value FROM json_each(?))"
 def expire(
     store: RecorderStore, settings: RecorderSettings, now_s: float, present: Iterable[str]
 ) -> None:
-    """Delete what is too old, and thin out the samples. The `present` subjects stay known."""
+    """Delete expired records, samples and subjects; `live_subjects` are retained."""
     oldest_s = now_s - settings.keep_s
     with store.using() as connection:
         connection.execute("DELETE FROM records WHERE time < ?", (oldest_s,))
@@ -87,7 +87,7 @@ def _cut(connection: Connection, limit_bytes: int) -> bool:
 
 
 def _choose_subjects(connection: Connection) -> list[str]:
-    """Return the subjects that are to lose their oldest records."""
+    """Return the subjects whose oldest records are evicted next."""
     rows = connection.execute(_SIZES, (_SHORT_LIVED_S,)).fetchall()
     lasting = [(size, subject) for subject, size, is_short_lived, _ in rows if not is_short_lived]
     passing = [row for row in rows if row[2]]

@@ -18,7 +18,7 @@ from sampan.wire.recorder.records import RecordedFact
 
 log = logging.getLogger(__name__)
 
-_ANSWER_S = 1.0  # a later answer is taken with the next notes
+_ANSWER_S = 1.0  # a late result is processed with the next notes
 _DETAIL_LENGTH = 600
 
 
@@ -28,7 +28,7 @@ class Watches(Collaborator):
     background: Background
     _asking: dict[str, asyncio.Task[None]] = field(default_factory=dict)
     _due_s: dict[str, float] = field(default_factory=dict)
-    _findings: dict[str, Sequence[ProblemFinding]] = field(default_factory=dict)  # the last answers
+    _findings: dict[str, Sequence[ProblemFinding]] = field(default_factory=dict)  # last results
     _answered: dict[str, ProblemWatch] = field(default_factory=dict)  # since `take_news`
 
     async def ask(self) -> None:
@@ -53,7 +53,7 @@ class Watches(Collaborator):
     async def _ask(self, watch: ProblemWatch) -> None:
         try:
             self._findings[watch.name] = await watch.find()
-        except Exception:  # the boundary of the task: its problems stay as they are
+        except Exception:  # task boundary: the watch's problems remain unchanged
             log.exception(fields("recorder.watch_failed", watch=watch.name))
         else:
             self._answered[watch.name] = watch

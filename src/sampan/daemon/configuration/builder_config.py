@@ -116,7 +116,7 @@ def _parse_switch(value: Any) -> bool:
 
 
 def _parse_size(value: Any) -> int:
-    """Parse a text with a unit, or a number of bytes."""
+    """Parse a string with a unit, or a number of bytes."""
     return parse_size_bytes(str(value))
 
 

@@ -1,6 +1,6 @@
-"""The daemon's configuration: one frozen record, and with it the one list of its settings.
+"""The daemon's configuration: a frozen record, which is also the only list of its settings.
 
-Names are dockerd's, so that its daemon.json and command lines work unchanged. Empty texts mean
+Names are dockerd's, so that its daemon.json and command lines work unchanged. Empty strings mean
 'derive it' (bridge, bip, group) or 'none'. Settings of dockerd that offer no choice here are in
 dockerd_settings.py. loader.py makes the record from defaults, file and flags; validation.py
 validates it.
@@ -279,7 +279,7 @@ class DaemonConfig(Struct, metaclass=NoteCollector, frozen=True):
         }
         if not self.swarm_etcd_endpoints and not any(settings.values()):
             return None
-        from sampan.swarm.etcd.external import external_etcd  # few have one
+        from sampan.swarm.etcd.external import external_etcd  # rarely needed
 
         return external_etcd(self.swarm_etcd_endpoints, **settings)
 

@@ -1,7 +1,7 @@
-"""Settings of dockerd (20.10 to 29) that offer no choice here.
+"""Settings of dockerd (20.10 to 29) that are not configurable in Sampan.
 
 A value that describes what this engine does anyway is accepted, so that files and units written for
-dockerd work as they are. Any other value is refused with the reason.
+dockerd work unchanged. Any other value is rejected with the reason.
 """
 
 import re
@@ -16,7 +16,7 @@ from sampan.wire.versions import MAXIMUM, parse_version
 
 
 class FixedSetting(Struct, frozen=True):
-    """A setting without a choice. `fits` tells whether a value is accepted."""
+    """A setting that is not configurable. `fits` returns whether a value is accepted."""
 
     setting: Setting
     fits: Callable[[Any], bool]

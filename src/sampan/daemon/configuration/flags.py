@@ -14,7 +14,7 @@ from sampan.lib.text.optionlines import format_option, lay_out_options
 _KNOWN = (*SETTINGS, *(fixed.setting for fixed in FIXED))
 BY_FLAG = {setting.flag: setting for setting in _KNOWN if setting.flag}
 USAGE = "See 'sampan daemon --help'."
-_WORDS = {  # for values, in help
+_WORDS = {  # shown in --help
     SettingKind.TEXT: "string",
     SettingKind.INTEGER: "int",
     SettingKind.SIZE: "bytes",
@@ -40,7 +40,7 @@ def parse_arguments(arguments: list[str]) -> dict[str, Any]:
     """Return the flags' values by DaemonConfig field. Raises InvalidArgument or HelpWanted."""
     declared = [_declare(setting.flag, setting.short, setting) for setting in BY_FLAG.values()]
     declared += [_declare(old, "", BY_FLAG[new]) for old, new in RENAMED.items() if new in BY_FLAG]
-    declared.append(_declare("data-root", "g", BY_FLAG["data-root"]))  # dockerd's old letter
+    declared.append(_declare("data-root", "g", BY_FLAG["data-root"]))  # dockerd's old short flag
     try:
         flags, operands = parse(declared, arguments)
     except FlagError as error:

@@ -2,7 +2,7 @@
 
 A setting given in both the file and a flag is refused, as dockerd does, because neither would be
 the obvious winner. The file may be saved by any editor: UTF-8 or UTF-16, with a byte order mark or
-without, with any line ends. Nothing here touches the machine, except that the file is read.
+without, with any line ends. Reading the file is the only I/O.
 """
 
 import difflib

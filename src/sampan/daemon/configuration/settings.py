@@ -3,7 +3,7 @@
     mtu: int = setting(0, "MTU of the default bridge")
 
 Flag and key are the field's name with dashes, unless others are given; "" means that there is none.
-`live` settings are taken over when the daemon gets SIGHUP.
+`live` settings are reloaded when the daemon gets SIGHUP.
 """
 
 from enum import Enum, auto
@@ -15,13 +15,13 @@ from sampan.lib.structs import NoteCollector, NotedDefault
 
 
 class SettingKind(Enum):
-    ANY = auto()  # for settings of dockerd's that have no meaning here
+    ANY = auto()  # for dockerd settings that have no meaning here
     TEXT = auto()
     BOOLEAN = auto()
     INTEGER = auto()
     SIZE = auto()  # bytes: 64m, or a number
     LIST = auto()  # a flag that may be given several times; an array in the file
-    MAP = auto()  # key=value on the command line, an object of texts in the file
+    MAP = auto()  # key=value on the command line, an object of strings in the file
     SWITCHES = auto()  # key=true, an object of booleans in the file
     RUNTIMES = auto()  # name=path, {"name": {"path":, "runtimeArgs":}} in the file
     POOLS = auto()  # base=10.0.0.0/8,size=24, [{"base":, "size":}] in the file

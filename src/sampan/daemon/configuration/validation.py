@@ -58,6 +58,7 @@ def check(config: DaemonConfig) -> None:
             f"exec-opts can't be {', '.join(sorted(unknown))}: "
             "the only option is native.cgroupdriver=cgroupfs or systemd"
         )
+    # Reading the property validates the etcd settings.
     _ = config.swarm_etcd
     for registry in config.insecure_registries:
         if re.search(r"[\s]|://", registry):
@@ -72,7 +73,7 @@ def check(config: DaemonConfig) -> None:
 
 
 def _check_values(config: DaemonConfig) -> None:
-    """Refuse out-of-range numbers, unknown choices and features, a bad metrics address."""
+    """Raise InvalidArgument for an invalid number, choice, feature, address or update schedule."""
     for name in _LEAST_ONE:
         if (number := getattr(config, name)) < 1:
             raise InvalidArgument(f"invalid {name.replace('_', ' ')}: {number}")
@@ -89,8 +90,9 @@ def _check_values(config: DaemonConfig) -> None:
     if config.metrics_addr and not re.fullmatch(r".*:[0-9]{1,5}", config.metrics_addr):
         raise InvalidArgument(f"invalid metrics-addr {config.metrics_addr}: must be HOST:PORT")
     if config.update_window or config.update_interval != DaemonConfig().update_interval:
-        from sampan.engine.auto_updates import rules  # few set them
+        from sampan.engine.auto_updates import rules  # rarely needed
 
+        # Called only to validate the values.
         rules.is_open(config.update_window, 0)
         rules.parse_interval_ns(config.update_interval)
 

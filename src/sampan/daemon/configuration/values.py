@@ -113,7 +113,7 @@ def read_json(kind: SettingKind, value: Any) -> Any:
 
 
 def _require_type(wanted: type) -> Callable[[Any], Any]:
-    """Return a check that passes a value of this type on, and else raises TypeError."""
+    """Return a function that returns a value of this type unchanged, or raises TypeError."""
 
     def check(value: Any) -> Any:
         if not isinstance(value, wanted) or (wanted is int and isinstance(value, bool)):
@@ -150,13 +150,13 @@ def _read_ulimit(item: Any) -> tuple[int, int]:
 
 
 def _read_mirrors(entry: Any) -> tuple[str, ...]:
-    """Return the mirrors of a registry's entry in daemon.json; refuse other keys."""
+    """Return the mirrors of a registry's entry in daemon.json; raise KeyError for other keys."""
     if _object(entry).keys() != {"mirrors"}:
         raise KeyError
     return tuple(map(_text, _array(entry["mirrors"])))
 
 
-_LISTS_IN_MAPS = frozenset({"trusted-proxies"})  # an array, or a text with commas
+_LISTS_IN_MAPS = frozenset({"trusted-proxies"})  # an array, or a comma-separated string
 
 
 def _read_texts(value: Any) -> dict[str, str]:

@@ -6,7 +6,7 @@ from sampan.wire.recorder.records import Advice
 
 
 def advise_on_firewall(core: Core) -> None:
-    """Let `sampan status` name the published ports that are open in spite of a firewall."""
+    """Make `sampan status` list the published ports that bypass the firewall, unless rootless."""
 
     async def advise() -> list[Advice]:
         firewall = await core.workers.run(exposure.describe_exposure, core.instance.table)

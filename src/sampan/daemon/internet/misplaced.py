@@ -15,7 +15,7 @@ _MOST_BYTES = 1 << 20
 
 
 def read_misplaced_guard(files: Sequence[str], service: str, guard: str) -> str:
-    """Return the wrong key under which the service has the label `guard`, or "". Blocks.
+    """Return the wrong key under which the service has `label`, or "". Blocks.
 
     `include`, `extends` and interpolation are not applied. Missing or invalid files are skipped,
     because the client may have run on another host.
@@ -31,7 +31,7 @@ def read_misplaced_guard(files: Sequence[str], service: str, guard: str) -> str:
 
 
 def _read_plain_file(name: str) -> bytes:
-    """Return a regular file's content; nothing for a device, a pipe or a huge file."""
+    """Return a regular file's content; empty for a device, a pipe or a huge file."""
     held = os.open(name, os.O_PATH | os.O_CLOEXEC)
     try:
         facts = os.fstat(held)

@@ -18,7 +18,7 @@ from sampan.swarm.attachments import AttachmentWanted
 from sampan.swarm.model import ContainerStatus, Task
 from sampan.swarm.peer.client import NoManager
 
-PATIENCE_S = 20.0  # for the manager's answer to become a task of this node
+PATIENCE_S = 20.0  # for the attachment task to arrive on this node
 JOINING_S = 60.0  # for the container to join once its address is available
 LOOK_S = 10.0
 AGAIN_S = 0.1
@@ -33,7 +33,7 @@ class SwarmNetworkAttacher:
         self._ask = ask
         self._sandboxes = sandboxes
         self._places: dict[str, OverlayAddress] = {}  # by task id
-        self._expected: dict[str, float] = {}  # until when a container may still come, by task id
+        self._expected: dict[str, float] = {}  # event loop time, by task id
         self._over: set[str] = set()  # completed tasks, which managers may still return
         self._news = asyncio.Event()  # replaced whenever it is set
 
@@ -59,7 +59,7 @@ class SwarmNetworkAttacher:
         return self._places[task_id]
 
     async def _request_task(self, wanted: AttachmentWanted) -> str:
-        """Return the id of the attachment task; ask again while given one that has just ended."""
+        """Return the id of the attachment task; retry while managers return a completed one."""
         while True:
             task_id = await self._ask(wanted)
             if task_id not in self._over:
@@ -72,7 +72,7 @@ class SwarmNetworkAttacher:
         self._expected[task_id] = asyncio.get_running_loop().time() + JOINING_S
 
     def left(self, container_id: str) -> None:
-        """Note that the container has left one network, or all."""
+        """Wake the waiting tasks, because the container has left one network or all."""
         self._wake_waiters()
 
     # --- for the agent -------------------------------------------------------------------
@@ -93,7 +93,7 @@ class SwarmNetworkAttacher:
         network_id = task.networks[0].network_id
         loop = asyncio.get_running_loop()
         if task.id not in self._expected:
-            self._expect(task.id)  # the daemon started again
+            self._expect(task.id)  # the daemon has restarted
         while True:
             news = self._news
             if container_id in await self._sandboxes.containers_on(network_id):

@@ -1,10 +1,10 @@
 """Implements TaskController (swarm/agent/executor.py) for one task's container on this engine.
 
-    prepare   image -> volumes that move -> networks there? -> payload files -> container created
-              (found, if it is there)
+    prepare   image -> moving volumes -> network check -> payload files -> create the container
+              (skipped if the container exists)
     start     the volumes' last changes -> started, unless it runs or ran already -> healthy, if it
               has a health check
-    wait      until it ends; an unhealthy one is stopped
+    wait      until the container exits; an unhealthy container is stopped
     shutdown  stop signal, grace period, kill       remove   container, its volumes, its files
 
 A container belongs to the task whose name and id it carries. Every step inspects the current state
@@ -121,7 +121,7 @@ class ContainerController(Collaborator):
         """Fetch the image from other nodes, else its registry, else a manager.
 
         Returns the image id to run, or "" to run the image by its name. Raises NotFound with the
-        registry's reason if the image isn't here in the end.
+        registry's reason if the image is still missing.
         """
         reference = parse_tagged(image)
         is_here = await self._is_image_present(image)
@@ -323,7 +323,7 @@ class ContainerController(Collaborator):
         return ObservedTask(status, tuple(self._list_host_ports(container)))
 
     def _list_host_ports(self, container: Container) -> list[PortConfig]:
-        """Return the task's host-mode ports with the numbers that they got."""
+        """Return the task's host-mode ports with their allocated numbers."""
         given = {
             (port.proto, port.container_port): port.host_port
             for port in container.ports

@@ -156,7 +156,7 @@ class SwarmWork:
         return ManagerSide(routes, components)
 
     async def _dispatch(self, managing: _Managing) -> None:
-        """Run the dispatcher as the current one, and close its sessions when it ends."""
+        """Run the dispatcher as the current one, and close its sessions when it stops."""
         self._managing = managing
         try:
             await managing.dispatcher.run()
@@ -207,7 +207,7 @@ class SwarmWork:
         return Routine("agent", partial(self._run_agent, agent))
 
     async def _run_agent(self, agent: Agent) -> None:
-        """Run the agent together with the upkeep of networks and moving volumes."""
+        """Run the agent together with the maintenance of networks and moving volumes."""
         network = self._engine.network
         moving = self._engine.moving
         try:

@@ -1,4 +1,4 @@
-"""This engine as a swarm agent sees it: see swarm/agent/executor.py."""
+"""Implements the swarm agent's executor (swarm/agent/executor.py) on this engine."""
 
 import asyncio
 import logging

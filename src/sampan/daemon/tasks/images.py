@@ -56,7 +56,7 @@ from sampan.swarm.store.interface import Store
 
 log = logging.getLogger(__name__)
 
-PATIENCE_S = 600.0  # for the node that fetches it from the registry
+PATIENCE_S = 600.0  # for the node that pulls the image from the registry
 POLL_S = 0.5
 ALLOWED_S = 60.0
 ARCHIVE = "/images/task"
@@ -229,7 +229,7 @@ class SharedImages(Collaborator):
         return permission
 
     def _list_published(self, image: str) -> tuple[Descriptor, frozenset[str]]:
-        """Return the top descriptor and digests. Raises NotFound for an unpublished image."""
+        """Return the root descriptor and digests. Raises NotFound for an unpublished image."""
         top = self.images.resolve_named(image).top
         descriptor = self.images.tops.descriptor(top) if top is not None else None
         if top is None or descriptor is None:
@@ -244,7 +244,7 @@ def parse_tagged(image: str) -> Reference:
 
 
 async def finish_pull(pull: AsyncGenerator[object, None]) -> None:
-    """Run a pull to its end, dropping its progress messages."""
+    """Run a pull to completion, discarding its progress messages."""
     async with aclosing(pull) as progress:
         async for _ in progress:
             continue

@@ -31,7 +31,7 @@ class OverlayFeed:
         self.problems: Sequence[str] = ()
 
     async def apply(self, networks: NodeNetworks) -> None:
-        """Bring this node to `networks`. Failures are logged, and tried again by `run`."""
+        """Apply `networks` to this node. Failures are logged, and retried by `run`."""
         async with self._lock:
             self._told = networks
             await self._apply_last(thorough=False)

@@ -1,8 +1,8 @@
 """Task secrets and configs as in-memory files, bind-mounted read-only into their containers.
 
-    <exec-root>/payloads/            a tmpfs of its own, mode 0700
+    <exec-root>/payloads/            a dedicated tmpfs, mode 0700
         <task id>/0, 1, 2 ...        in the order of the task's references
-        <task id>/signals            that its container gets once it has new files
+        <task id>/signals            signals to send after the files were replaced
 
 The tmpfs is mounted for the first payload and unmounted when the daemon stops. Running containers
 keep their files, and other containers get new files at start. Payloads never reach a disk, except
@@ -41,8 +41,11 @@ class PayloadMissing(NotYet):
 
 
 class Payload(Struct, frozen=True):
-    """One file of a task. `target` is where its container sees it; `signal` is what the container
-    gets when the content has changed."""
+    """One secret or config file of a task.
+
+    `target` is its path in the container. `signal` is sent to the container when the content
+    changes.
+    """
 
     target: str
     content: bytes
@@ -138,7 +141,7 @@ class PayloadFiles:
         self._ids = ids
 
     def write(self, task_id: str, payloads: Sequence[Payload]) -> list[PlacedFile]:
-        """Write the task's files, replacing earlier ones; mount the tmpfs first if need be."""
+        """Write the task's files, replacing earlier ones; mount the tmpfs first if necessary."""
         if not payloads:
             return []
         self._ensure_mounted()
@@ -204,7 +207,7 @@ def _write(path: Path, payload: Payload, ids: IdMap | None) -> str:
 
 
 def _parse_number(text: str, what: str) -> int:
-    """Parse a uid or gid, "" giving 0; `what` names it in the error."""
+    """Parse a uid or gid, "" giving 0; `description` names it in the error."""
     try:
         return int(text or 0)
     except ValueError as error:

@@ -50,7 +50,7 @@ log = logging.getLogger(__name__)
 CONTENT = "/volumes/content"
 OFFER = "/volumes/offer"
 LOOK_S = 10.0
-SILENCE_S = 120.0  # a large file may have to be written to the other's disk before it is read
+SILENCE_S = 120.0  # the peer may have to write a large file to disk before reading it
 SINCE, WHOLE = b"+", b"0"  # first response byte: changes since the caller's base, or a full copy
 
 
@@ -79,7 +79,7 @@ class NotOurVolume(InvalidArgument):
 
 
 class MovingVolumes(Collaborator):
-    """Sends and receives volumes. `member` is None outside of a swarm."""
+    """Sends and receives volumes. `managers` is None outside of a swarm."""
 
     copies: Copies
     volumes: VolumeStore
@@ -132,7 +132,7 @@ class MovingVolumes(Collaborator):
     async def _claim(
         self, member: ManagerCaller, name: str, task: Task, place: VolumePlace, mark: str
     ) -> None:
-        """Claim a volume for this node, and put the received copy `mark` in its place.
+        """Claim a volume for this node, and install the received copy `mark`.
 
         Deletes a copy with another mark. Raises NotYet on a conflict or if the copy is missing.
         """
@@ -181,7 +181,7 @@ class MovingVolumes(Collaborator):
         log.info(fields("volume.received", volume=name, source=place.source_name, took_ms=took_ms))
         return mark
 
-    # --- the node that has it ---------------------------------------------------------------------
+    # --- the source node --------------------------------------------------------------------------
 
     def routes(self) -> list[PeerRoute]:
         return [
@@ -266,7 +266,7 @@ class MovingVolumes(Collaborator):
         return target.name
 
     async def _take_offer(self, call: PeerCall) -> web.StreamResponse:
-        """Fetch a volume that another node offers, install it, and tell the managers.
+        """Fetch a volume that another node offers, install it, and notify the managers.
 
         Writers are checked again after the transfer, because a container may have started.
         """
@@ -294,17 +294,17 @@ class MovingVolumes(Collaborator):
         if not await run(self.copies.knows, name) and not await run(self.copies.is_empty, name):
             raise NotOurVolume(name)
 
-    # --- what is left behind ----------------------------------------------------------------------
+    # --- cleanup ----------------------------------------------------------------------------------
 
     async def run(self) -> None:
-        """Call `tidy` periodically, until cancelled."""
+        """Call `clean_up` periodically, until cancelled."""
         while True:
             await asyncio.sleep(LOOK_S)
             with suppress(Unavailable):
                 await self.tidy()
 
     async def tidy(self) -> None:
-        """Remove, or set aside, the volumes whose content has moved to another node."""
+        """Remove or rename the volumes whose content has moved to another node; log failures."""
         names = await self.workers.run(self.copies.names)
         if not names or self.member is None:
             return
@@ -317,7 +317,7 @@ class MovingVolumes(Collaborator):
                 log.info(fields("volume.stays", volume=name, why=error))
 
     def _discard(self, name: str, what: str) -> None:
-        """Remove a volume that has moved away, or rename it, according to `what`.
+        """Remove a volume that has moved away, or rename it, according to `action`.
 
         A volume with user snapshots is always renamed, because snapshots are not transferred.
         """
@@ -333,12 +333,12 @@ class MovingVolumes(Collaborator):
         log.info(fields("volume.left", volume=name))
 
     async def leave(self) -> None:
-        """Forget the swarm's copies and marks; the volumes stay as the node's own."""
+        """Forget the swarm's copies and marks; the volumes remain as local volumes."""
         self.member = None
         for name in await self.workers.run(self.copies.names):
             await self.workers.run(self.copies.forget, name)
 
-    # --- inside -----------------------------------------------------------------------------------
+    # --- private ----------------------------------------------------------------------------------
 
     def _get_member(self) -> ManagerCaller:
         """Return the client for calling the managers; raise Conflict outside a swarm."""

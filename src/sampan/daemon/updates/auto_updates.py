@@ -57,7 +57,7 @@ class UpdateWiring:
         self._updater: ImageUpdater | None = None
 
     async def start(self) -> None:
-        """Watch the containers from now on, and listen for the webhook if there is one."""
+        """Register the containers, subscribe to events, and start the webhook if configured."""
         for container in self._core.containers.list_all():
             self._load_parts(container)
         events = self._core.events

@@ -34,7 +34,10 @@ async def start_deploys(
     archives: Archives,
     jobs: JobAccess,
 ) -> DeployService:
-    """Load the histories, and resume the changes that an earlier daemon left running."""
+    """Create the deploy service, and resume the changes that an earlier daemon left running.
+
+    Also loads and upgrades the histories, starts snapshot expiry, and registers problem watches.
+    """
     shared = core.shared
     replacer = containers.replacer
     await replacer.histories.load()

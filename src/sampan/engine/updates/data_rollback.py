@@ -41,7 +41,7 @@ from sampan.wire.projects.replacement import (
 )
 
 BACKUP_ENDS_S = 900.0
-REPLACEMENT_BEGINS_S = 30.0  # for the client, which replaces the containers that stay stopped
+REPLACEMENT_BEGINS_S = 30.0  # for the client to replace the stopped containers
 _HINT = "with `x-sampan.update.snapshot: true`, each update takes one"
 
 Chosen = Mapping[DataPlace, VolumeSnapshot]
@@ -62,7 +62,8 @@ class DataRollback(ContainerVerb, kw_only=True):
         """Stop the users of the data, restore them, and start those that aren't to be replaced.
 
         Raises NotFound for missing snapshots and Conflict for other users, before any change.
-        If it `is_repeated` after a crash, data that is reverted already is not an error.
+        With `is_retry` (after a crash), data that is already reverted is not an error. A dry run
+        only returns the result.
         """
         own = list(map(self.registry.get, asked.Changes))
         self.check_no_update(project)
@@ -103,7 +104,7 @@ class DataRollback(ContainerVerb, kw_only=True):
         stopped = [user.id for user in users]
         for place in chosen:
             await self.claims.check_unused([place], own=stopped, swaps=place.is_volume)
-            try:  # now, since a start after a failure would follow such a link
+            try:  # now, since a restart after a failure would follow such a symlink
                 await self.workers.run(self.data.get_snapshots(place).check_unmoved)
             except PlaceMoved as error:
                 raise Conflict(
@@ -117,6 +118,7 @@ class DataRollback(ContainerVerb, kw_only=True):
     async def _describe(
         self, project: str, members: Sequence[Container], chosen: Chosen
     ) -> DataRollbackResult:
+        """Return the snapshot name for each of the project's data locations; "" for none."""
         names = {place.name: "" for place in await self.claims.users.list_written(members)}
         names |= {place.name: snapshot.name for place, snapshot in chosen.items()}
         unrelated = sorted(await self._list_volumes(project) - names.keys())
@@ -139,7 +141,7 @@ class DataRollback(ContainerVerb, kw_only=True):
         return names
 
     def check_no_update(self, project: str) -> None:
-        """Raise Conflict while an update runs, which would end with its version in place."""
+        """Raise Conflict during an update, which would install its own version afterwards."""
         for identifier in self.claims.users.list_updated():
             container = self.registry.find(identifier)
             is_draining = self.replacer.histories.is_replaced(identifier)
@@ -147,7 +149,7 @@ class DataRollback(ContainerVerb, kw_only=True):
                 name = container.known_name
                 raise Conflict(f"container {name} is being updated: try again afterwards")
 
-    # --- which snapshots --------------------------------------------------------------------------
+    # --- snapshot choice --------------------------------------------------------------------------
 
     async def _choose_all(
         self, project: str, own: Sequence[Container], asked: DataRollbackRequest
@@ -164,7 +166,7 @@ class DataRollback(ContainerVerb, kw_only=True):
             number = asked.Changes[container.id]
             attempts[container.id] = await self.replacer.histories.list_attempts(project, number)
             change = attempts[container.id][-1]
-            if not asked.Replaced and _is_set_back(container, change):  # later writes would go too
+            if not asked.Replaced and _is_set_back(container, change):  # would lose later writes
                 raise _AlreadyReverted(f"the data of {container.service} was already reverted")
             if container.id not in asked.Replaced:
                 named |= _map_named_snapshots(container, change)
@@ -208,7 +210,7 @@ class DataRollback(ContainerVerb, kw_only=True):
     ) -> Chosen:
         """Return the snapshots for a container's and its dependencies' locations. Raises NotFound.
 
-        `named` has, by location, the snapshots that a failed update has printed.
+        `named_snapshots` maps locations to the snapshots that a failed update has printed.
         """
         own = await self.claims.users.list_written([container])
         needed = await self.claims.users.list_written(self.data.list_needed([container]))
@@ -271,7 +273,11 @@ class DataRollback(ContainerVerb, kw_only=True):
     async def _restore(
         self, chosen: Chosen, users: list[Container], project: str, asked: DataRollbackRequest
     ) -> None:
-        """Restore all snapshots while their users are stopped; undo all if one fails."""
+        """Stop the users, restore all snapshots, and start the users that won't be replaced.
+
+        If a restore fails, all data is reverted and the users are restarted. Otherwise the history
+        marks the data as restored. Raises Conflict if a user then fails to start.
+        """
         users = [user for group in group_to_stop(users, self.registry.find) for user in group]
         be_alone = partial(
             self.claims.be_alone,
@@ -291,10 +297,11 @@ class DataRollback(ContainerVerb, kw_only=True):
                 await self.claims.check_closed(chosen)
                 await pass_point(StoppingPoint.SETTING_BACK)
                 await self._restore_places(chosen)
+            # The data is restored: cancel the restarts that were registered for a failure.
             restarts.pop_all()
         staying = [user for user in reversed(users) if user.id not in asked.Replaced]
         replicas = ProjectReplicas(project, self.registry.list())
-        lasting = [user for user in staying if not replicas.is_awaited(user)]  # no migration
+        lasting = [user for user in staying if not replicas.is_awaited(user)]  # not migrations
         failures = await self._start_all(lasting, own=asked.Changes)
         own = [user for user in users if user.id in asked.Changes]
         await self.replacer.histories.note_data_returned(project, asked.Changes.values(), own)
@@ -317,7 +324,7 @@ class DataRollback(ContainerVerb, kw_only=True):
     async def _start_all(self, users: Sequence[Container], own: Collection[str]) -> list[str]:
         """Start the users that were stopped, also by a killed daemon; return the failures.
 
-        The rollback's `own` containers are also started if they have exited on the changed data.
+        The containers in `target_ids` are also started if they have exited on the changed data.
         """
         failures = []
         for user in users:

@@ -10,14 +10,14 @@ from sampan.wire.containers import CreateRequest
 from sampan.wire.projects.replacement import ReplacedContainer
 
 UNCHANGED = "recreated"
-_ANONYMOUS = re.compile(r"([0-9a-f]{64})?")  # such a volume gets its name when it is passed on
+_ANONYMOUS = re.compile(r"([0-9a-f]{64})?")  # gets a name when a successor inherits it
 _WORDS = {"Cmd": "command", "Binds": "mounts", "ExposedPorts": "ports", "PortBindings": "ports"}
 _WORDS |= {"NetworkingConfig": "networks", "Volumes": "mounts"}
 _TOLD_APART = frozenset({"ConsoleSize", "Env", "HostConfig", "Image"})
 
 
 def describe_differences(before: ReplacedContainer, after: ReplacedContainer) -> str:
-    """Return words such as "image shop:1 -> shop:2, $COLOUR, ports"."""
+    """Return a summary such as "image shop:1 -> shop:2, $COLOUR, ports"."""
     old = _read_settings(before.Config)
     new = _read_settings(after.Config)
     words = _compare_images(before, after)
@@ -30,9 +30,10 @@ def describe_differences(before: ReplacedContainer, after: ReplacedContainer) ->
 
 
 def describe_known_differences(before: ReplacedContainer, after: ReplacedContainer) -> str:
-    """Name only the image and the variables, for a version that the first release has noted.
+    """Describe only image and environment changes, for a record from Sampan's first release.
 
-    Its record doesn't tell the creator's settings from the image's and the engine's defaults.
+    Such a record doesn't distinguish the creator's settings from the image's and the engine's
+    defaults.
     """
     changed = set(after.Config.Env or ()) - set(before.Config.Env or ())
     names = sorted(f"${variable.partition('=')[0]}" for variable in changed)

@@ -23,8 +23,8 @@ from sampan.engine.updates.proxies import DomainConnections
 from sampan.linux.namespaces import enter_netns_at
 from sampan.linux.net.tcpdiag import TcpConnection, list_established
 
-IDLE_S = 3.0  # of silence after an answer, or without a new connection
-FOLLOW_S = 5.0  # for a proxy that reads labels; Traefik alone holds changes back for 2 s
+IDLE_S = 3.0  # time without traffic after a response, or without a new connection
+FOLLOW_S = 5.0  # for a proxy that reads labels; Traefik alone delays changes by 2 s
 
 _ALL_PACKETS, _SYN = 3, b"\x02"  # ETH_P_ALL; TCP's flags
 _SOL_PACKET = 263
@@ -77,9 +77,10 @@ def read_segments(tap: socket.socket) -> Iterator[TcpSegment]:
 
 
 class ConnectionWatch(AbstractContextManager["ConnectionWatch"]):
-    """The connections to the `ports` of one sandbox. Creation and `look` block, and raise OSError.
+    """Tracks the connections to the `ports` of one sandbox.
 
-    With `has_followers`, somebody reads the engine's events and may be a proxy.
+    The constructor and `poll` block, and raise OSError. `has_event_subscribers` means that a client
+    reads the engine's events and may be a proxy.
     """
 
     def __init__(
@@ -94,7 +95,8 @@ class ConnectionWatch(AbstractContextManager["ConnectionWatch"]):
         self._sandbox = sandbox
         self._ports = ports
         self._expected_until = time.monotonic() + FOLLOW_S * bool(has_followers and ports)
-        self._calm_until = time.monotonic() + 2 * FOLLOW_S  # a moment without a request may come
+        # How long to wait for a gap between requests.
+        self._calm_until = time.monotonic() + 2 * FOLLOW_S
         self._asked: dict[int, float] = {}  # when a client's port last sent an HTTP request
         self._first: dict[bytes, TcpConnection] = {}
         self.open: list[TcpConnection] = []

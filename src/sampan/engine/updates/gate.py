@@ -1,8 +1,8 @@
 """Keep clients away from a stop-first update's container whose writes may yet be reverted.
 
 The gate is an nftables table in the container's network namespace. It drops the first packet of
-each new TCP connection, so clients retry until the gate opens. It needs no daemon, and ends with
-the container's run. Domains don't rely on it: their requests wait in the proxy.
+each new TCP connection, so clients retry until the gate opens. It needs no daemon, and disappears
+when the container exits. Domains don't rely on it: their requests wait in the proxy.
 
 The gate must not keep the application from starting, so it admits these connections:
 
@@ -72,9 +72,10 @@ class UpdateGate(ContainerFeature, kw_only=True):
     """Closes the gate of a stop-first successor before its process starts."""
 
     find_sandbox: Callable[[ContainerId], Path]
-    _unvisited: set[ContainerId] = field(default_factory=set)  # exited; the gate admitted nobody
+    _unvisited: set[ContainerId] = field(default_factory=set)  # the gate admitted nothing
 
     async def acquire(self, container: Container, run: RunSetting) -> RunSetting:
+        """Close the gate if the container is a stop-first successor; return `run` unchanged."""
         if _is_gated(container):
             peers = [other for other in self.registry.list() if _is_peer(other, container)]
             await self.close(container, peers)

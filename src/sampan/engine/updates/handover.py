@@ -22,7 +22,7 @@ from sampan.lib.units import NANOS
 from sampan.network.endpoints import list_container_names
 from sampan.network.model import PublishedPort, SandboxEndpoint
 
-Endpoints = Mapping[str, SandboxEndpoint]  # by the endpoint's id
+Endpoints = Mapping[str, SandboxEndpoint]  # keyed by endpoint ID
 
 
 class ContainerHandover(ContainerVerb, kw_only=True):
@@ -58,7 +58,7 @@ class ContainerHandover(ContainerVerb, kw_only=True):
     async def _switch(
         self, source: Container, heir: Container, ends: Endpoints
     ) -> tuple[PublishedPort, ...]:
-        """Move addresses and published ports from `source` to `heir`; return the ports."""
+        """Move addresses and published ports from `source` to `target`; return the ports."""
         requests = list_all_requests(self.networking.features, heir)
         return await self.networking.service.hand_over(source.id, heir.id, ends, requests)
 

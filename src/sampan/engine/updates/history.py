@@ -3,10 +3,10 @@
 A history's key is `Container.history_key`, so it follows a container through `rename`.
 
 The runner in engine/deploys writes the entries of the changes that have a target. Docker Compose
-and released clients only note the containers that they are about to replace. A noted container
+and released clients only record the containers that they are about to replace. A recorded container
 counts as replaced once it is gone. If it still exists, it is dropped when its client has failed, or
-by a later note of it. A history ends with its project's last container: a rollback after `down` and
-`up` would go to some much older version.
+when it is recorded again. A history is deleted with its project's last container: a rollback after
+`down` and `up` would go to some much older version.
 """
 
 import asyncio
@@ -50,7 +50,7 @@ from sampan.wire.projects.replacement import (
     ReplacedContainer,
 )
 
-KIND = "project-history"  # of the documents
+KIND = "project-history"  # in the document store
 UNDERWAY_S = 86400  # how long a change may still replace its recorded containers
 
 
@@ -116,6 +116,7 @@ class ProjectHistories(ContainerVerb, kw_only=True):
             self.background.spawn(self._write_out(key), what=f"forget the history of {key}")
 
     async def _write_out(self, project: str) -> None:
+        """Write a history to the database, or delete it there if it is empty."""
         async with self._writing:
             if changes := self._changes.get(project):
                 await self.workers.run(self.documents.put, project, msgspec.json.encode(changes))
@@ -125,7 +126,7 @@ class ProjectHistories(ContainerVerb, kw_only=True):
     # --- reading ----------------------------------------------------------------------------------
 
     def list_changes(self, project: str, *, failed: bool = False) -> list[ProjectChange]:
-        """Return the last changes that replaced a container, or also `failed`, oldest first."""
+        """Return the changes that replaced a container, oldest first; `failed` adds failed ones."""
         listed = []
         for change in self._changes.get(project, ()):
             replaced = [former for former in change.Replaced if self.is_replaced(former.Id)]
@@ -229,7 +230,7 @@ class ProjectHistories(ContainerVerb, kw_only=True):
         return not (self._is_underway(container) or self.registry.list_counterparts(container.id))
 
     def _is_underway(self, container: Container) -> bool:
-        """Return whether a noted change has begun to replace a container."""
+        """Return whether a recorded change has begun to replace a container."""
         is_updated = container.id in self.claims.users.list_updated()
         return is_updated and self.find_change(container) is not None
 
@@ -247,7 +248,7 @@ class ProjectHistories(ContainerVerb, kw_only=True):
         *,
         anyway: bool = False,
     ) -> None:
-        """Store a rewritten history. With `anyway`, keep it in memory if the disk is full."""
+        """Store a rewritten history. With `best_effort`, keep it in memory if the write fails."""
         async with self._writing:
             changes = keep_last(rewrite(self.list_entries(project)))
             try:
@@ -297,7 +298,7 @@ class ProjectHistories(ContainerVerb, kw_only=True):
     ) -> None:
         """Record containers that are about to be replaced, if any. Raises NoSuchContainer.
 
-        With `joining`, they are added to the change that has noted that container. Then save the
+        With `joining`, they are added to the change that has recorded that container. Then save the
         data of the containers in `snapshot`, and of their dependencies.
         """
         if is_deploy(command) and not joining:
@@ -305,7 +306,7 @@ class ProjectHistories(ContainerVerb, kw_only=True):
         async with self._writing:
             named = list(map(self.registry.get, containers))
             changes = keep_last(self._drop_spared(project, named, is_last_word=not containers))
-            # One that is being updated stays with its change, whose name its snapshots have.
+            # A container that is being updated remains in its change, which names its snapshots.
             going = [container for container in named if not self._is_underway(container)]
             change = find_noted(changes, joining)
             if change is not None:
@@ -348,9 +349,9 @@ class ProjectHistories(ContainerVerb, kw_only=True):
         command: str,
         going: Sequence[Container],
     ) -> ProjectChange:
-        """Return a new change that replaces `going`, with a unique snapshot name, unsaved."""
+        """Return a new change that replaces `outgoing`, with a unique snapshot name, unsaved."""
         change = begin_change(earlier, command)
-        # A change that has just given way to this one may still be taking its snapshot.
+        # A change that this one has just superseded may still be taking its snapshot.
         for stored in self._changes.get(project, ()):
             if stored.Snapshot.rstrip("x") == change.Snapshot.rstrip("x"):
                 change = replace(change, Snapshot=f"{stored.Snapshot}x")
@@ -366,7 +367,7 @@ class ProjectHistories(ContainerVerb, kw_only=True):
         differences = describe_differences(await self.describe(old), await self.describe(new))
         async with self._writing:
             changes = list(self._changes.get(old.history_key, ()))
-            if failure.IsProblem:  # it has taken over what earlier failures left
+            if failure.IsProblem:  # it includes the outcomes of earlier failures
                 changes = [close_problems(change, [old]) for change in changes]
             change = find_noted(changes, old.id)
             if change is None:
@@ -451,7 +452,7 @@ class ProjectHistories(ContainerVerb, kw_only=True):
         return left, since_ns
 
     async def end_problems(self, old: Container) -> None:
-        """Close the problems of a container that another version has replaced."""
+        """Close the problems of a container replaced by another version; ignore write errors."""
         async with self._writing:
             changes = self._changes.get(old.history_key, ())
             with suppress(SampanError, OSError):  # the changed version also closes them

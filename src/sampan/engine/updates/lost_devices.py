@@ -10,7 +10,7 @@ from sampan.runtime.spec.devices import NoSuchDevice, list_mapped_devices
 
 
 def check_devices(old: Container, new: Container) -> None:
-    """Raise Conflict if `old` runs, and the host lacks a device of `new`. Blocks."""
+    """Raise Conflict if `old` runs, and a device of `new` is missing on the host. Blocks."""
     if not old.state.pid:
         return
     try:

@@ -24,7 +24,7 @@ class SourcesLost(Conflict):
 
 
 def check_sources(old: Container, mounts: Sequence[MountPoint], *, with_folders: bool) -> None:
-    """Raise SourcesLost if one of the new `mounts` lacks its source where `old` has a file.
+    """Raise SourcesLost if the source of a new mount is missing, but `old` has a file there.
 
     `with_folders` also counts directories with content, which a user may move away on purpose.
     Blocks.

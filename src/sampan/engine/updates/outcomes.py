@@ -13,7 +13,7 @@ from sampan.wire.recorder.commands import join_command
 
 
 def describe_outcomes(outcomes: Sequence[DataOutcome]) -> str:
-    """Return a sentence about the data of a container whose update has failed; "" for no news."""
+    """Describe the data of a container whose update has failed; "" if there are no outcomes."""
     clauses = [
         describe_outcome(outcome)
         for outcome in outcomes
@@ -93,7 +93,7 @@ def name_version(container: Container) -> str:
 
 
 def is_failure_of(failure: FailedUpdate, container: Container) -> bool:
-    """Return whether a failure in the container's history has left the version that it runs."""
+    """Return whether a failure in the container's history concerns its current version."""
     is_same_service = not container.project or failure.Service == name_in_history(container)
     return is_same_service and failure.Version == name_version(container)
 
@@ -101,7 +101,7 @@ def is_failure_of(failure: FailedUpdate, container: Container) -> bool:
 def make_set_back_command(container: Container, fellows: Sequence[str] = ()) -> str:
     """Return the command that restores a container's data from before its failed update.
 
-    `fellows` are other services that are rolled back with the data.
+    `other_services` are rolled back together with the data.
     """
     if container.project:
         services = dict.fromkeys([name_in_history(container), *fellows])

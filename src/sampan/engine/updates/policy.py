@@ -25,12 +25,12 @@ class ReplacePolicy(Struct, frozen=True):
     share_volumes: bool
     drain_s: float  # for the old container's connections
     timeout_s: float | None  # for the new container to become ready; None if it isn't set
-    monitor_s: float  # that it must stay up, if it has no health check
+    monitor_s: float  # how long it must stay up, if it has no health check
     snapshot: str  # auto, true or false
 
 
 def read_policy(labels: Mapping[str, str]) -> ReplacePolicy:
-    """Read the policy from the labels that a container's maker set. Raises InvalidArgument."""
+    """Read the policy from the labels that a container's creator set. Raises InvalidArgument."""
 
     def read_word(key: str, *words: str) -> str:
         text = labels.get(UPDATE_SETTING + key, words[0])
@@ -65,7 +65,8 @@ def read_policy(labels: Mapping[str, str]) -> ReplacePolicy:
 def choose_timeout_s(policy: ReplacePolicy, container: Container) -> float:
     """Return a container's time to become ready: at least what its health check allows it.
 
-    A timeout that is set overrules the check's default interval, but none of its own times.
+    An explicit timeout overrides the check's default interval, but not the check's explicit
+    timings.
     """
     timeout_s = TIMEOUT_S if policy.timeout_s is None else policy.timeout_s
     check = container.config.Healthcheck

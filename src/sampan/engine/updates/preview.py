@@ -43,7 +43,7 @@ async def _plan(
     """Return the planned successor, and why it needs downtime or ""."""
     try:
         planned, pause = await replacer.plan(old, request)
-    except (NotFound, InvalidArgument):  # a dry run has neither pulled nor made networks
+    except (NotFound, InvalidArgument):  # a dry run hasn't pulled images or created networks
         former = (await replacer.histories.definitions.export(old)).Request
         host = replace(
             former.HostConfig,

@@ -49,7 +49,7 @@ PROBE_INTERVAL_S = 0.5  # after a failed HTTP probe
 REPORT_INTERVAL_S = 10.0
 PROGRESS_S = 30.0  # recent progress within this time extends the timeout by as much
 LONGEST_S = 900.0  # the limit for extensions; an explicit timeout is never extended
-_RECHECKS = 3  # of an old container that ran throughout a failed update
+_RECHECKS = 3  # for an old container that ran throughout a failed update
 _TIMEOUT_HINT = 'to wait longer, raise the update setting "timeout"'
 
 # Receives a line about a container that isn't ready yet.
@@ -204,7 +204,7 @@ class ReadinessWatch(ContainerVerb, kw_only=True):
         return require_of_old(owner, new_owner, successor.part, self.features)
 
     async def _shows_progress(self, container: Container) -> bool:
-        """Return whether a starting container seems to be at work, for example on a migration.
+        """Return whether a starting container seems to be working, for example on a migration.
 
         A retry loop logs forever, so log output counts only while waiting causes no downtime.
         """
@@ -252,7 +252,7 @@ class ReadinessWatch(ContainerVerb, kw_only=True):
     ) -> None:
         """Wait until a retired container is drained, it or its successor exits, or time is up."""
         while time.monotonic() < until:
-            await asyncio.sleep(POLL_INTERVAL_S * 2)  # first: a handshake may be on its way
+            await asyncio.sleep(POLL_INTERVAL_S * 2)  # first: a handshake may be in flight
             halves = map(self.registry.find, (old.id, old.part.other))
             if not all(half and half.state.running for half in halves):
                 return

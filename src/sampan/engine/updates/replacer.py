@@ -1,4 +1,4 @@
-"""Replace a container by a new one, which gets its name; or leave the old one as it was.
+"""Replace a container by a new one, which gets its name; or leave the old one unchanged.
 
     rolling     create -> start beside the old one -> ready -> COMMIT -> drain -> remove the old one
     stop-first  create -> finish requests -> stop the old one -> snapshot -> start behind a gate
@@ -6,8 +6,8 @@
 
 The records are the journal. Before the commit (handover.py) the new container has a `succession`,
 after it the old one; either way that container is hidden from lists and is the one to be removed.
-So `recover` needs nothing else to undo or complete what a killed daemon began. A replacement goes
-on when its caller is cancelled.
+So `recover` needs nothing else to undo or complete what a killed daemon began. A replacement
+continues when its caller is cancelled.
 """
 
 import asyncio
@@ -87,11 +87,11 @@ class AlreadyReplacing(Conflict):
 
 
 class ReplaceOptions(Struct, frozen=True):
-    """`image_id` stands in for the request's image, whose name the container still shows."""
+    """`image_id` overrides the request's image, whose name the container still shows."""
 
     platform: str | None = None
     image_id: str = ""
-    renew_volumes: bool = False  # don't carry anonymous volumes over
+    renew_volumes: bool = False  # don't inherit anonymous volumes
     stop_timeout_s: int | None = None
     listener: StageListener = _ignore_stage
     files: Sequence[InjectedFile] = ()
@@ -120,10 +120,9 @@ class Replacer(ContainerVerb, kw_only=True):
     ) -> Container:
         """Replace a container and return the new one, which runs if the old one did.
 
-        Raises ReplaceFailed or UpdateCalledOff after an undo, and a creation's errors before.
-
-        Raises AlreadyReplacing during another update, and Unsupported for swarm tasks and one-off
-        containers. The replacement continues if the caller is cancelled.
+        Raises AlreadyReplacing during another update, Unsupported for swarm tasks and one-off
+        containers, and any error of the creation. After an undo, raises ReplaceFailed or
+        UpdateCancelled. The replacement continues if the caller is cancelled.
         """
         await self.claims.admit(self.registry.get(text))
         old = await self.stopper.wait_settled(text)
@@ -166,7 +165,7 @@ class Replacer(ContainerVerb, kw_only=True):
     async def _conclude(
         self, new: Container, begin: Callable[[], Awaitable[None]] | None, options: ReplaceOptions
     ) -> Container:
-        """Run `begin`, wait for readiness, switch to the successor, and remove the old container.
+        """Run `start`, wait for readiness, switch to the successor, and remove the old container.
 
         A failure before the switch undoes the update and raises ReplaceFailed or UpdateCalledOff.
         During engine shutdown, raises Unavailable and leaves the update to the next daemon.
@@ -179,7 +178,7 @@ class Replacer(ContainerVerb, kw_only=True):
                 await self._await_ready(self.registry.get(new.id), options)
                 if not new.part.is_beside:  # first, so that no crash leaves it closed permanently
                     await self.gate.open(self.registry.get(new.id))
-            else:  # a start may have come before the successor
+            else:  # a user's start may be in progress
                 await self.stopper.wait_settled(old_id)
             await pass_point(StoppingPoint.COMMITTING)
             heir = await self.handover.commit(old_id, new.id, read_policy(new.own_labels).drain_s)
@@ -258,7 +257,7 @@ class Replacer(ContainerVerb, kw_only=True):
         return self.registry.get(new.id), why
 
     async def _await_earlier_versions(self, old: Container, new: Container) -> None:
-        """Wait for the drain of the old container's predecessor, if it has the new one's data."""
+        """Wait for the drain of the old container's predecessor, if it shares data with `new`."""
         if read_policy(new.own_labels).share_volumes:
             return
         for half in self.registry.list_counterparts(old.id):
@@ -326,9 +325,9 @@ class Replacer(ContainerVerb, kw_only=True):
         await options.listener("ready", new, f"it {result.detail}{caveat}")
 
     async def check_first(self, text: str, report: ProgressListener | None = None) -> None:
-        """Wait until a container that replaces none is ready, or has ended with status 0.
+        """Wait until a container that replaces none is ready, or has exited with status 0.
 
-        Raises Conflict with the reason and its last log lines; the container stays as it is.
+        Raises Conflict with the reason and its last log lines; the container is left unchanged.
         """
         container = await self.stopper.wait_settled(text)
         try:
@@ -348,7 +347,7 @@ class Replacer(ContainerVerb, kw_only=True):
     async def _stop_and_report(
         self, old: Container, options: ReplaceOptions, signal_name: str | None = None
     ) -> None:
-        """Stop the old container, and tell the listener if it outlasted its grace period."""
+        """Stop the old container, and notify the listener if it exceeded its grace period."""
         await self.stopper.stop(old.id, options.stop_timeout_s, signal_name)
         state = self.registry.get(old.id).state
         had_time = 0 not in {options.stop_timeout_s, old.config.StopTimeout}
@@ -374,7 +373,7 @@ class Replacer(ContainerVerb, kw_only=True):
             if seen.open and time.monotonic() < until and self.registry.get(old.id).state.pid:
                 await options.listener("stopping", old, "")
                 await self.stopper.kill(old.id, str(choose_stop_signal(old)))
-                calm = time.monotonic() + IDLE_S  # by then a last request has shown its length
+                calm = time.monotonic() + IDLE_S  # lets a last long request show up as busy
                 await self.watch.await_drained(
                     old, seen, until, lambda: time.monotonic() > calm and not seen.list_busy()
                 )
@@ -382,7 +381,10 @@ class Replacer(ContainerVerb, kw_only=True):
                 await self._stop_and_report(old, options, "CONT")
 
     async def _retire(self, old: Container, options: ReplaceOptions = _USUAL) -> None:
-        """Move the links to a replaced container, let its connections end, and remove it."""
+        """Point legacy links at the successor, then drain and remove the replaced container.
+
+        Also closes the previous version's problems, and expires old snapshots.
+        """
         if heir := self.registry.find(old.part.other):
             if name_version(heir) != name_version(old):
                 await self.histories.end_problems(old)

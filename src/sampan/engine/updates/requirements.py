@@ -1,8 +1,8 @@
 """Derive from the records of an update what a container must do to be ready. Pure.
 
-The successor's record stores what the old container did: the ports that it `listened` on, and the
-sites that it `answered`. `owner` is the container that has the published ports and the domains:
-the container itself, unless it uses another container's network.
+The successor's record stores what the old container did: the ports that it listened on, and the
+sites that it answered. `owner` is the container that has the published ports and the domains: the
+container itself, unless it uses another container's network.
 """
 
 from collections.abc import Collection
@@ -75,7 +75,7 @@ def require_of_new(
 
 
 def _list_published(container: Container, features: Features) -> frozenset[int]:
-    """Return the container's TCP ports to which a host port or a domain leads."""
+    """Return the container's TCP ports that are published on the host or behind a domain."""
     requests = list_all_requests(features, container)
     return frozenset(request.container_port for request in requests if request.proto == "tcp")
 

@@ -1,4 +1,4 @@
-"""Name the images and snapshots that prunes and expiry must keep for rollbacks."""
+"""List the images and snapshots that prunes and expiry must keep for rollbacks."""
 
 from collections.abc import Iterator
 

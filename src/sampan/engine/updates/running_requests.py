@@ -1,11 +1,11 @@
 """Let the HTTP requests in progress finish, before a stop-first update sends the stop signal.
 
-The requests began before the update did, so only the kernel's counters and later packets tell what
+The requests began before the update did, so only the kernel's counters and later packets show what
 a connection carries:
 
-    the client sent last                        a request waits for its answer, or is an upload
-    the server sent within `STREAM_GAP_S`       an answer may still be streaming
-    the client sends again after an answer      finished: a kept connection, or another protocol
+    the client sent last                        a request waits for its response, or is an upload
+    the server sent within `STREAM_GAP_S`       a response may still be streaming
+    the client sends again after an answer      finished: keep-alive, or another protocol
     a packet is exactly one WebSocket frame     a WebSocket
 
 Without the keep-alive label, a domain's proxy opens a connection for each request. There, a client
@@ -52,7 +52,7 @@ def may_carry_request(connection: TcpConnection, *, is_proxied: bool) -> bool:
 
 
 def has_client_resumed(before: TcpConnection, now: TcpConnection) -> bool:
-    """Return whether the client has sent data after an answer, between two polls. Pure."""
+    """Return whether the client has sent data after a response, between two polls. Pure."""
     if now.received_bytes == before.received_bytes or now.sent_bytes <= _CONTINUE_BYTES:
         return False
     was_answered = before.sent_bytes > _CONTINUE_BYTES and not before.is_answer_due

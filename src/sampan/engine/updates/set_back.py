@@ -65,10 +65,10 @@ class SetBack(ContainerVerb, kw_only=True):
     def _list_migrations(
         self, new: Container, needed: Sequence[Container], change: ProjectChange
     ) -> list[Container]:
-        """Return the dependencies that are newer than the old version, and have run to their end.
+        """Return the dependencies that are newer than the old version, and have exited.
 
         Automatic updates keep track of their migrations themselves, and a dependency that is in an
-        update of its own has its data settled by that.
+        update of its own has its data handled by that update.
         """
         old = self.registry.find(new.part.other)
         if old is None or change.Command == AUTO_UPDATE:
@@ -128,7 +128,7 @@ class SetBack(ContainerVerb, kw_only=True):
         if snapshot is None:
             return await self._judge_unsaved(new, place)
         kept_name = name.replace(BEFORE_UPDATE, REPLACED)
-        kept = await self.workers.run(snapshots.stored.find, kept_name)  # from before a crash
+        kept = await self.workers.run(snapshots.stored.find, kept_name)  # left by a crash
         was_begun = False
         try:
             if await self.workers.run(snapshots.equals, snapshot):

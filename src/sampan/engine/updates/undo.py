@@ -1,7 +1,7 @@
 """Undo an update whose new container didn't take over.
 
     stop it -> revert its data -> COMMIT (role `undone`) -> start the old one -> wait until that
-    is ready -> tell the history and the recorder -> remove the new one
+    is ready -> notify the history and the recorder -> remove the new one
 
 Until the commit the old container can't be started. The next daemon repeats any step.
 """
@@ -55,14 +55,14 @@ class DataReport(Struct, frozen=True):
 
     @property
     def has_traces(self) -> bool:
-        """Return whether the data may differ from those before the update."""
+        """Return whether the data may differ from its state before the update."""
         if not self.outcomes:
             return bool(self.text)
         return any(outcome.Result is not DataResult.SET_BACK for outcome in self.outcomes)
 
     @property
     def alert_text(self) -> str:
-        """Return the text for the recorder. Changed data get an alert of their own."""
+        """Return the text for the recorder. Changed data gets a separate alert."""
         if self.command and not has_way_back(self.outcomes):
             advice = "if needed, this restores the data from before the update"
             return f"{self.text}; {advice}: {self.command}"
@@ -83,7 +83,7 @@ class DataReport(Struct, frozen=True):
 
 
 class ReplaceFailed(Conflict):
-    """An update failed and was undone. `down` says why the old version isn't serving."""
+    """An update failed and was undone. `down_reason` says why the old version isn't serving."""
 
     def __init__(
         self,
@@ -138,10 +138,12 @@ class UpdateUndo(ContainerVerb, kw_only=True):
     async def undo(
         self, new: Container, reason: str | None, *, is_called_off: bool = False
     ) -> ReplaceFailed | UpdateCalledOff:
-        """Remove a successor, bring the old container back, and return the update's result.
+        """Remove a successor, revert its data, restart the old container, and return the error.
 
-        `reason` says how the new version failed; None if an earlier daemon ended during the update.
-        With `is_called_off` it says why the update is no longer wanted, which gives no alert.
+        The caller raises that error. The failure is recorded in the history and reported to the
+        recorder. `reason` says how the new version failed; None if an earlier daemon exited during
+        the update. With `is_cancelled`, `reason` says why the update was cancelled, and no alert is
+        sent unless the service is down.
         """
         lines = await self.read_last_lines(new)
         called_off = reason if reason and is_called_off else self._find_call_off(new)
@@ -163,7 +165,7 @@ class UpdateUndo(ContainerVerb, kw_only=True):
         is_interrupted = reason is None
         reason = reason or _INTERRUPTED
         if old := self.registry.find(new.part.other):
-            # The problem of a service that its owner has stopped during the undo would never end.
+            # The problem of a service that its owner has stopped during the undo would never close.
             is_stopped = (self.registry.find(new.id) or new).part.called_off
             if down or (is_release_bad and not is_stopped):
                 facts = {"image": new.image_name, "image_id": new.image_id, "new": new.id}
@@ -173,7 +175,7 @@ class UpdateUndo(ContainerVerb, kw_only=True):
             await self.histories.note_failure(
                 old, new, replace(failure, IsInterrupted=is_interrupted)
             )
-        is_used = new.part.other in self.registry  # else inherited volumes would go too
+        is_used = new.part.other in self.registry  # protects inherited volumes
         with suppress(NotFound, RemovalInProgress):
             await self.remover.remove(new.id, force=True, volumes=is_used)
         self.events.hidden.discard(new.id)
@@ -204,7 +206,7 @@ class UpdateUndo(ContainerVerb, kw_only=True):
         outcomes: Sequence[DataOutcome] | None = new.part.outcomes
         change = self.histories.find_change(old)
         if new.part.role != UNDONE:
-            # A daemon may have ended between a launch and its record.
+            # A daemon may have exited between starting the container and recording the start.
             may_have_run = new.state.started_ns or is_interrupted or present is None
             outcomes = await self.set_back.run(new, change) if may_have_run else []
             if await self.gate.may_have_served(new):
@@ -228,7 +230,7 @@ class UpdateUndo(ContainerVerb, kw_only=True):
         """Start the old container unless a user stopped it; return why it isn't ready, or ""."""
         try:
             old = self.registry.get(new.part.other)
-            await self.gate.open(old)  # the update may have ended while its requests finished
+            await self.gate.open(old)  # the update may have failed while requests were finishing
             # A killed daemon may have left its stop unfinished.
             if not new.part.called_off and (old.state.manually_stopped or not old.state.pid):
                 await self.stopper.restart(old.id)

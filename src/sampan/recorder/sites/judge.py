@@ -43,20 +43,22 @@ class HandshakeBudget(Struct):
 
 
 class SiteJudge(Collaborator, kw_only=True):
-    """`was_well`: the front page has answered once. `proxy` is Caddy's last answer.
+    """Evaluates one site at each poll.
 
-    `fails_visitors`: its visitors' errors were the last sign, so only served visitors clear it.
+    `was_healthy` means that the front page has responded successfully at least once.
+    `proxy_response` is Caddy's last response. `fails_visitors` means that the last evidence was
+    visitors' errors, so only a successful visitor request clears the failure.
     """
 
     settings: RecorderSettings
     workers: Workers
     was_well: bool
     fails_visitors: bool
-    handshakes: HandshakeBudget = field(default_factory=HandshakeBudget)  # of all sites
+    handshakes: HandshakeBudget = field(default_factory=HandshakeBudget)  # shared
     proxy: SiteAnswer = field(default_factory=SiteAnswer)
-    connected_s: float = -math.inf  # when Caddy last took our connection
+    connected_s: float = -math.inf  # when Caddy last accepted a connection
     _asked_s: float = -math.inf
-    _proxy_s: float = -math.inf  # when Caddy was last asked
+    _proxy_s: float = -math.inf  # when Caddy was last probed
     _compared_s: float = -math.inf
     _has_tried_front_page: bool = False
     _recent: RecentVisits = field(default_factory=RecentVisits)
@@ -69,7 +71,7 @@ class SiteJudge(Collaborator, kw_only=True):
         *,
         is_suspect: bool,
     ) -> SiteVerdict | None:
-        """Record the visits, probe if due, and return the verdict; None keeps the last verdict."""
+        """Record the requests, probe if due, and return the verdict; None means unchanged."""
         self._recent.add(visits, time.monotonic(), self.settings.calm_s)
         if verdict := verdicts.judge_members(members):
             self._asked_s = -math.inf
@@ -84,7 +86,7 @@ class SiteJudge(Collaborator, kw_only=True):
     async def _compare(
         self, route: CheckedRoute, serving: Sequence[Container], *, is_suspect: bool
     ) -> str:
-        """Return a sentence if a replica fails while another answers."""
+        """Return a message if a replica fails while another responds; "" if not, or if not due."""
         is_due = is_suspect or time.monotonic() - self._compared_s >= self._pause_s
         if len(serving) < 2 or not is_due:
             return ""
@@ -199,7 +201,7 @@ class SiteJudge(Collaborator, kw_only=True):
         return answer
 
     async def _ask_proxy(self, route: CheckedRoute, path: str | None) -> None:
-        """Probe Caddy, and store the response in `proxy`."""
+        """Probe Caddy, and store the response in `proxy_response`."""
         self._proxy_s = time.monotonic()
         self.proxy = await ask_proxy(route.name, path, self._limit_s)
         if self.proxy.is_connected or self.proxy.is_tls_refused:

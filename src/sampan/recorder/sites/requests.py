@@ -14,7 +14,7 @@ import msgspec
 from msgspec import Struct
 
 _PIECE_BYTES = 1 << 20
-_ABANDONED = (0, 499)  # the visitor has left before an answer came
+_ABANDONED = (0, 499)  # the client disconnected before the response
 
 
 class _Request(Struct, gc=False):
@@ -44,18 +44,18 @@ class RequestTally(Struct):
 
 
 class RequestLog:
-    """`last_s` is the time of the newest request that was counted."""
+    """Reads Caddy's request log. `last_s` is the time of the newest counted request."""
 
     def __init__(self, path: Path, last_s: float) -> None:
         self.last_s = last_s
         self._path = path
         self._file: int | None = None
         self._rest = b""
-        self._counted_s = last_s  # by an earlier daemon
+        self._counted_s = last_s  # counted by an earlier daemon
         self._decoder = msgspec.json.Decoder(_Entry)
 
     def read(self, names: Collection[str]) -> dict[tuple[int, str], RequestTally]:
-        """Return the new requests for these names, by the start of their minute and the name."""
+        """Return the new requests for these domains, keyed by (start of the minute, domain)."""
         tallies: dict[tuple[int, str], RequestTally] = {}
         for entry in self._read_entries():
             name = entry.request.host
@@ -68,7 +68,7 @@ class RequestLog:
             tally.count += 1
             tally.errors += entry.status >= 500
             tally.served += 200 <= entry.status < 300 or entry.status == 304
-            if entry.status != 101:  # a WebSocket is logged at its end
+            if entry.status != 101:  # a WebSocket is logged when it closes
                 tally.seconds += entry.duration
             self.last_s = entry.ts
         self._counted_s = 0.0
@@ -108,7 +108,7 @@ class RequestLog:
             self._rest = rest[-_PIECE_BYTES:]
             try:
                 yield from self._decoder.decode_lines(lines)
-            except (msgspec.DecodeError, UnicodeDecodeError):  # a full disk has cut a line
+            except (msgspec.DecodeError, UnicodeDecodeError):  # a full disk truncated a line
                 for line in lines.splitlines():
                     with suppress(msgspec.DecodeError, UnicodeDecodeError):
                         yield self._decoder.decode(line)

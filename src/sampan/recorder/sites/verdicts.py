@@ -10,7 +10,7 @@ from sampan.engine.containers.kinds import HALF
 from sampan.engine.containers.record import AFTER, HEALTH_STARTING, UNDONE, Container
 from sampan.recorder.sites.requests import RequestTally
 
-_FEWEST_ERRORS = 3  # where visitors' errors are all that is known
+_FEWEST_ERRORS = 3  # when visitors' errors are the only evidence
 _LAST_DAYS = timedelta(days=7)
 
 
@@ -51,7 +51,7 @@ def judge_members(members: Sequence[Container]) -> SiteVerdict | None:
         healths = [member.state.health for member in serving]
         is_starting = all(health and health.status == HEALTH_STARTING for health in healths)
         return UNKNOWN if is_starting else None
-    if any(member.kind is HALF for member in members):  # the update judges that
+    if any(member.kind is HALF for member in members):  # the update evaluates them
         return UNKNOWN
     for member in members:
         state = member.state
@@ -122,7 +122,7 @@ class Outage(Struct):
     since_s: float
     reason: str
     balance: int = 0  # failed polls minus healthy polls
-    latest_s: float = 0.0  # of its failures
+    latest_s: float = 0.0  # time of the latest failure
     well_since_s: float | None = None
     is_stopped: bool = False
     is_failing: bool = False  # at the last poll

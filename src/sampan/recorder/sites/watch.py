@@ -38,7 +38,7 @@ from sampan.wire.recorder.wording import format_moment
 
 _LOG = "domains/caddy/run/requests.log"
 _COUNTED = "requests"  # the mark with the time of the last request that was counted
-_PROXY, _PROXYS_OWN = "the proxy", "proxy Caddy"  # subjects: ours, and that of the domains
+_PROXY, _PROXYS_OWN = "the proxy", "proxy Caddy"  # the second comes from the domains watch
 _DOMAINS = "sampan domains"
 
 
@@ -46,7 +46,7 @@ class _Site(Struct):
     route: CheckedRoute
     members: list[Container]
     judge: SiteJudge
-    visits: RequestTally = field(default_factory=RequestTally)  # since the last look
+    visits: RequestTally = field(default_factory=RequestTally)  # since last poll
     outage: Outage | None = None
     was_stopped: bool = False  # at the end of its last outage
     looking: asyncio.Task[None] | None = None
@@ -64,7 +64,7 @@ class SiteWatch(ContainerVerb, kw_only=True):
     settings: RecorderSettings
     store: RecorderStore
     problems: Mapping[str, Problem]
-    marks: dict[str, str]  # as they are stored
+    marks: dict[str, str]  # a copy of the stored marks
     log: RequestLog
     _sites: dict[str, _Site] = field(default_factory=dict)  # by subject
     _handshakes: HandshakeBudget = field(default_factory=HandshakeBudget)
@@ -111,7 +111,7 @@ class SiteWatch(ContainerVerb, kw_only=True):
             site.members = members
 
     def _make_site(self, route: CheckedRoute, members: list[Container]) -> _Site:
-        problem = self.problems.get(f"site {route.site}")  # an earlier daemon's, or container's
+        problem = self.problems.get(f"site {route.site}")  # from an earlier daemon or container
         judge = SiteJudge(
             settings=self.settings,
             workers=self.workers,
@@ -123,7 +123,7 @@ class SiteWatch(ContainerVerb, kw_only=True):
         return _Site(route, members, judge, outage=outage)
 
     def _record(self, names: set[str], well: Mapping[str, str]) -> dict[str, RequestTally]:
-        """Store the new requests and marks, and return each name's requests. Blocks."""
+        """Store the new requests and marks, and return each domain's recent requests. Blocks."""
         visits: dict[str, RequestTally] = {}
         rows = []
         for (minute_s, name), tally in self.log.read(names).items():
@@ -141,7 +141,7 @@ class SiteWatch(ContainerVerb, kw_only=True):
         return visits
 
     async def _look_at(self, site: _Site) -> None:
-        """Check a site with its accumulated visits, reset them, and update its outage."""
+        """Check a site with its accumulated requests, reset them, and update its outage."""
         begun_s = time.monotonic()
         visits = site.visits
         site.visits = RequestTally()
@@ -170,7 +170,7 @@ class SiteWatch(ContainerVerb, kw_only=True):
             site.outage = None
 
     def list_ailing(self) -> set[str]:
-        """Return the services whose sites fail, also if that isn't a problem yet."""
+        """Return the services whose sites fail, even if no problem is open yet."""
         ailing: set[str] = set()
         for site in self._sites.values():
             if site.outage and site.outage.well_since_s is None:
@@ -204,7 +204,7 @@ class SiteWatch(ContainerVerb, kw_only=True):
         ]
         for subject in self._gone_s.keys() - gone:
             del self._gone_s[subject]
-        for subject in gone:  # the gap of a recreation is no removal
+        for subject in gone:  # the gap while a container is recreated is not a removal
             if now_s - self._gone_s.setdefault(subject, now_s) < self.settings.calm_s / 5:
                 findings.append(self.problems[subject].carry_on())
         return findings
@@ -251,7 +251,7 @@ class SiteWatch(ContainerVerb, kw_only=True):
                 yield ProblemFinding(subject, what, detail, _DOMAINS)
 
     def _find_silent_proxy(self) -> Iterator[ProblemFinding]:
-        """Yield the problem of a Caddy that hangs. The domains report one that doesn't run."""
+        """Yield the problem of a Caddy that hangs. The domains watch reports a stopped Caddy."""
         now_s = time.monotonic()
         judges = [site.judge for site in self._sites.values() if list_serving(site.members)]
         connected_s = max((judge.connected_s for judge in judges), default=now_s)
@@ -299,7 +299,7 @@ def _name_certificate(site: _Site) -> str:
 
 
 def _read_validity(certificate: bytes) -> tuple[datetime, datetime]:
-    from cryptography import x509  # the domains have loaded it
+    from cryptography import x509  # already loaded for domains
 
     leaf = x509.load_der_x509_certificate(certificate)
     return leaf.not_valid_before_utc, leaf.not_valid_after_utc

@@ -108,7 +108,7 @@ class SharedAlerts:
     def _find_duplicate(
         self, message: QueuedMessage, states: Sequence[TopicState]
     ) -> SentAlert | None:
-        """Return another manager's alert that has told the receiver the same as this message."""
+        """Return another manager's alert that duplicates this message, or None."""
         since_ns = int(message.id)  # the id is the creation time
         if message.event == PROBLEM and message.time:
             # A faster manager may have reported and resolved a brief failure in the meantime.

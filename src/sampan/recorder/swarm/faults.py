@@ -23,7 +23,7 @@ from sampan.swarm.store.interface import Store
 from sampan.swarm.store.tables import Tables, get_place
 from sampan.wire.recorder.records import RecordedFact
 
-_RECENT_NS = 600 * NANOS  # in which a task's failure explains an outage, or counts for a crash loop
+_RECENT_NS = 600 * NANOS  # older task failures are ignored
 _TASK_WORDS = {
     TaskState.RUNNING: (facts.STARTED, "was running"),
     TaskState.COMPLETE: (facts.FINISHED, "finished"),
@@ -34,7 +34,7 @@ _TASK_WORDS = {
 
 
 async def note_failed_updates(store: Store, events: EventLog) -> None:
-    """Tell the recorder about each failed update of a service, until cancelled."""
+    """Notify the recorder of each failed update of a service, until cancelled."""
     with store.watch() as commits:
         async for commit in commits:
             for change in commit.events:
@@ -50,7 +50,7 @@ def _note_update(events: EventLog, new: Service, old: Service) -> None:
 
 
 def _has_failed(service: Service) -> bool:
-    """Return whether failures ended an update. A requested rollback keeps the other spec."""
+    """Return whether failures stopped an update. A requested rollback keeps the other spec."""
     if service.update_state == "rollback_started":
         return service.previous_spec is None
     return service.update_state in {"paused", "rollback_paused"}
@@ -132,7 +132,7 @@ def has_task_failed(task: Task) -> bool:
 
 
 def describe_task(task: Task, tables: Tables) -> RecordedFact:
-    """Return the last state of a task that is running or has ended."""
+    """Return the last state of a task that is running or has exited."""
     status = task.status
     kind, what = _TASK_WORDS.get(status.state, (facts.STOPPED, "was stopped"))
     node = tables.find(Node, task.node_id)

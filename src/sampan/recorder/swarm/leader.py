@@ -28,8 +28,8 @@ class LastingFault(Collaborator):
     """Reports a failure once it persists, and keeps its problem open while a daemon starts."""
 
     find_now: Callable[[], ProblemFinding | None]
-    presumed: ProblemFinding  # stands for the problem that an earlier daemon has left open
-    problems: Container[str]  # the open ones' subjects
+    presumed: ProblemFinding  # represents a problem that an earlier daemon left open
+    problems: Container[str]  # the subjects of open problems
     _began_s: float = field(default_factory=time.monotonic)
     _was_seen: bool = False
     _since_s: float | None = None
@@ -53,7 +53,10 @@ def make_leader_watch(
     get_standing: Callable[[], SwarmInfo],
     problems: Container[str],
 ) -> ProblemWatch:
-    """Watch for a manager without a leader. A node that takes no part can't end the problem."""
+    """Watch for a manager without a leader.
+
+    An open problem persists while the node's state is not `active` or `inactive`.
+    """
 
     def find_now() -> ProblemFinding | None:
         is_open = _NO_LEADER.subject in problems

@@ -47,7 +47,10 @@ class ClusterReader(Protocol):
 
 
 class SwarmWatch:
-    """`find_view` returns None unless this node is a manager. The daemon's wiring sets it."""
+    """Polls the swarm's health.
+
+    The daemon sets `find_view`, which returns None on a non-manager.
+    """
 
     def __init__(self, settings: RecorderSettings) -> None:
         self.find_view: Callable[[], ClusterReader | None] = lambda: None
@@ -67,7 +70,7 @@ class SwarmWatch:
         }
 
     def take_news(self, problems: Mapping[str, Problem]) -> list[FactEntry]:
-        """Return the new failures, and the outages that have lasted long enough."""
+        """Return new failures, each only once, and the outages that have lasted long enough."""
         news = []
         for subject, health in self._health.items():
             problem = problems.get(subject)
