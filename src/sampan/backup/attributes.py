@@ -8,7 +8,7 @@ from pathlib import Path
 
 
 def read_attributes(path: Path) -> dict[str, bytes]:
-    """Return an entry's extended attributes."""
+    """Return an entry's extended attributes; {} if the file system doesn't support them."""
     try:
         keys = os.listxattr(path, follow_symlinks=False)
         return {key: os.getxattr(path, key, follow_symlinks=False) for key in keys}

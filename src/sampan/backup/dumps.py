@@ -28,7 +28,7 @@ from sampan.wire.execs import ExecInspect
 from sampan.wire.stdcopy import Demultiplexer, Stream
 
 _NOTE = "dump.json"
-_SLOT = r"(\d+|[0-9a-z]{25})"  # a global service has the node's id there
+_SLOT = r"(\d+|[0-9a-z]{25})"  # a global service's slot is the node ID
 _LATE_S = 10  # a dump that starts this long after its timeout is still found and killed
 _ROUNDS = 20  # rounds of killing a dump's leaf processes, before its main process
 
@@ -42,7 +42,7 @@ _READ = r"""get() {
   done
   return 1
 }"""
-# For a user, mysqldump 9 finds nothing by --all-databases, and may read no tablespaces.
+# For a non-root user, mysqldump 9 finds nothing with --all-databases and can't read tablespaces.
 # A dump that sets GTIDs can't be loaded into its own server.
 # MariaDB's image keeps a random password for its `healthcheck` accounts in the data directory. So
 # the accounts table comes first, between statements that keep the loading server's own accounts.
@@ -111,7 +111,7 @@ PRESETS = {"mysql": _MYSQL, "mariadb": _MYSQL, "postgres": _POSTGRES, "mongodb":
 
 
 class DumpFailed(Unavailable):
-    """The dump's command has failed, or has taken too long."""
+    """The dump command failed or timed out."""
 
 
 class PlannedDump(msgspec.Struct, frozen=True):
@@ -141,13 +141,13 @@ def plan_passing_dumps(users: list[DataUser]) -> dict[str, PlannedDump]:
 
 
 def find_service_dump(names: Collection[str], service: str) -> str | None:
-    """Return the name of the dump of a swarm's service, if it has exactly one."""
+    """Return the name of a swarm service's dump, or None unless it has exactly one."""
     matches = [name for name in names if re.fullmatch(rf"{re.escape(service)}\.{_SLOT}", name)]
     return matches[0] if len(matches) == 1 else None
 
 
 def render_command(label: str) -> str:
-    """Return the shell command for a label: a preset, `sqlite:FILE`, or a command of its own."""
+    """Return the shell command for a label: a preset, `sqlite:FILE`, or a custom command."""
     if label.startswith("sqlite:"):
         return _SQLITE.format(shlex.quote(label.removeprefix("sqlite:")))
     if label in PRESETS:
@@ -162,7 +162,7 @@ def render_command(label: str) -> str:
 def _allow_sigpipe(script: str) -> str:
     """Rewrite a plain pipeline so that SIGPIPE is a failure only in its last command.
 
-    In `yes | tool export`, SIGPIPE is how `yes` ends. Any other script is returned unchanged.
+    In `yes | tool export`, `yes` normally exits on SIGPIPE. Any other script is returned unchanged.
     """
     if not re.fullmatch(rf"{_SIMPLE_COMMAND}(?:\|{_SIMPLE_COMMAND})+", script.strip()):
         return script
@@ -174,7 +174,11 @@ def _allow_sigpipe(script: str) -> str:
 def read_dump(
     client: Client, container: str, label: str, work: Path, limit: str
 ) -> Iterator[bytes]:
-    """Run the dump in the container and yield its output. Raises DumpFailed and EngineError."""
+    """Run the label's dump command in the container and yield its stdout.
+
+    Records the PID in `work_dir`, and kills the dump when the generator is closed. Raises
+    DumpFailed on a nonzero exit status or after the duration `limit`, and EngineError.
+    """
     command = ["sh", "-c", render_command(label)]
     wanted = {"Cmd": command, "AttachStdout": True, "AttachStderr": True}
     path = f"/exec/{client.post(f'/containers/{container}/exec', body=wanted)['Id']}"
@@ -196,7 +200,7 @@ def read_dump(
             and exec_state.ExitCode is None
             and time.monotonic() < latest
         ):
-            time.sleep(0.01)  # the engine answers before the process is there
+            time.sleep(0.01)  # the engine responds before the process exists
         if tick := exec_state.Pid and read_start_tick(exec_state.Pid):
             write_record(work / _NOTE, [exec_state.Pid, tick])
         chunk = raw.early or raw.stream.recv(1 << 16)

@@ -60,7 +60,11 @@ def measure_source(
 def plan_index(
     engine: EngineData, sources: list[DataSource], note: Note | None = None
 ) -> BackupIndex:
-    """Return an index with the trees and groups of a backup, still without snapshots."""
+    """Scan the sources and return an index with a backup's trees and groups, but no snapshots.
+
+    Skips the sources that are left out or can't be saved. Sets `source.lack` on those that are too
+    large.
+    """
     index = BackupIndex(version=FORMAT_VERSION, groups=[])
     trees = []
     for source in sources:

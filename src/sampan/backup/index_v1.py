@@ -1,4 +1,4 @@
-"""Read the index of version 1, which has the objects as `inspect` shows them."""
+"""Read a version 1 index, which stores the objects in the format of `inspect`."""
 
 from msgspec.structs import replace
 
@@ -15,7 +15,8 @@ from sampan.wire.volumes import VolumeView
 def convert_objects(session: BackupSession, index: BackupIndex, *, containers: bool) -> None:
     """Fill in the definitions of a version 1 index, in place.
 
-    With `containers`, also convert the containers, which loads their missing images.
+    With `containers`, also convert the containers, which loads their missing images. A container
+    that fails is recorded as a session problem. Does nothing for later versions.
     """
     if index.version > 1:
         return

@@ -56,6 +56,7 @@ _NEW_KEY = (
 
 
 class BackupJob:
+    """One job: a backup, a restore, a restore test or a listing."""
     def __init__(self, folder: Path, client: Client, request: model.BackupRequest) -> None:
         self._folder = folder
         self._client = client
@@ -117,7 +118,7 @@ class BackupJob:
         backup = session.choose_backup(self._request.backup, self._request.until_s)
         self._outcome = JobOutcome(backup=backup.short_id)
         if is_announced:
-            # The client may be in another zone.
+            # Include the time zone, because the client's may differ.
             made = time.strftime("%Y-%m-%d %H:%M %Z", time.localtime(parse_ns(backup.time) / 1e9))
             send(text=f"Restoring from backup {backup.short_id} of {made}")
         index = session.read_index(backup)
@@ -154,6 +155,7 @@ class BackupJob:
         self._outcome = writer.save()
 
     def _plan(self) -> None:
+        """Send what a backup would save, for `--dry-run`."""
         settings = self._read_settings()
         engine = locate_data(self._client)
         check_places(settings, self._request.settings, engine)
@@ -175,8 +177,12 @@ class BackupJob:
                 self._outcome = replace(self._outcome, last_good=run)
 
     def _restore(self) -> None:
-        """Restore the requested target, swarm or project, or else the whole engine."""
-        if planned := read_restores(self._folder)[-1].backup:  # `latest` may be another one by now
+        """Restore the requested target, swarm or project, or else the whole engine.
+
+        A resumed restore uses the same backup. A whole-engine restore also stores the backup's
+        settings if this engine has none.
+        """
+        if planned := read_restores(self._folder)[-1].backup:  # `latest` may have changed since
             self._request = replace(self._request, backup=planned)
         session, index = self._open_backup(is_announced=True)
         progress = RestoreProgress(session, self._outcome.backup)
@@ -208,6 +214,7 @@ class BackupJob:
             send(text=f"This engine makes no backups yet. To resume them, run `{command}`")
 
     def _test(self) -> None:
+        """Run a restore test of the requested backup, and record the results in the outcome."""
         session, index = self._open_backup()
         convert_objects(session, index, containers=True)
         trial = RestoreTrial(session, index)
@@ -238,6 +245,7 @@ class BackupJob:
             send(data=chunk)
 
     def _list(self) -> None:
+        """Send the list of backups. Raises Unavailable if the repository can't be read."""
         state = read_record(self._folder / "state.json", model.BackupState)
         try:
             backups = select_backups(self._open().restic.list_snapshots())
@@ -249,6 +257,7 @@ class BackupJob:
         listing.send_backups(backups, state)
 
     def _files(self) -> None:
+        """Send a backup's volumes, paths and dumps, or the files of the requested target."""
         session, index = self._open_backup()
         request = self._request
         convert_objects(session, index, containers=False)
@@ -267,6 +276,7 @@ def _end_with_daemon() -> None:
 
 
 def main(kind: str, folder: str, socket: str) -> None:
+    """Read the request from stdin, run the job, and send its outcome."""
     request = msgspec.json.decode(sys.stdin.buffer.readline(), type=model.BackupRequest)
     threading.Thread(target=_end_with_daemon, daemon=True).start()
     client = Client(EngineAddress(f"unix://{socket}"))

@@ -15,7 +15,11 @@ FolderNames = dict[str, set[str]]  # by path suffix; subdirectory names end in "
 
 
 def restore_trees(restic: Restic, trees: list[SavedTree], target: Path, watch: Watch) -> None:
-    """Restore trees of the same `snapshot`, each below the new `target` with its whole path."""
+    """Restore trees of the same `snapshot`, each at its full path below the new `target`.
+
+    If they have a second snapshot, it is restored to the sibling directory `TARGET-changes` and
+    merged into `target`. The caller must remove that directory.
+    """
     first, _, second = trees[0].snapshot.partition("+")
     restic.restore(first, [tree.stored for tree in trees], target, watch)
     if not second:

@@ -1,4 +1,4 @@
-"""List a repository's backups, and what one of them has."""
+"""List a repository's backups, and the contents of a backup."""
 
 from sampan.backup.layers import list_files
 from sampan.backup.model import BackupIndex
@@ -13,6 +13,7 @@ _ROWS = 1000  # in one message
 
 
 def send_backups(backups: list[ResticSnapshot], state: BackupState) -> None:
+    """Send the backups, newest first, with the next scheduled time and the last failure."""
     rows = [
         {
             "ID": backup.short_id,
@@ -50,7 +51,7 @@ def send_content(index: BackupIndex) -> None:
 
 
 def send_files(restic: Restic, index: BackupIndex, target: str, *, is_recursive: bool) -> None:
-    """Send the entries in a directory of the backup, or a file's own. Raises NotFound."""
+    """Send the entries of a directory in the backup, or the entry of a file. Raises NotFound."""
     tree = find_target(restic, index, target).narrow()
     files = list_files(restic, tree, is_recursive=is_recursive)
     if not files:

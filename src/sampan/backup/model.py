@@ -1,7 +1,8 @@
-"""The index of a backup, and the lookups in it.
+"""The index of a backup, and lookups in the index.
 
-A backup is several restic snapshots. The last one holds the `BackupIndex`, which names the others:
-it is the commit point, and a later backup removes the snapshots that no index names.
+A backup consists of several restic snapshots. The last snapshot holds the `BackupIndex`, which
+references the others. It is the commit point, and a later backup removes the snapshots that no
+index references.
 """
 
 from collections.abc import Iterable
@@ -78,7 +79,7 @@ class SavedTree(Struct, kw_only=True, omit_defaults=True, eq=False):
         return [f"{root}{end}" for end in self.excluded]
 
     def get_exclusions(self, root: object, more: Iterable[str] = ()) -> TreeExclusions:
-        """Return all that is left out of a copy of the tree at `root`, and `more` paths."""
+        """Return the exclusions for a copy of the tree at `root`, plus `extra_paths`."""
         paths = frozenset([*self.list_excluded(root), *more])
         return TreeExclusions(str(root), paths, self.patterns)
 
@@ -132,8 +133,8 @@ class BackupIndex(Struct, kw_only=True):
 
     `problems` is keyed by subject.
 
-    `aliases` has the resolved paths of the mounts' sources. Version 1 has no `definitions`, but the
-    objects as `inspect` shows them (index_v1.py).
+    `aliases` maps mount sources to their resolved paths. Instead of `definitions`, version 1 stores
+    the objects in the format of `inspect` (index_v1.py).
     """
 
     version: int = 1
@@ -141,7 +142,7 @@ class BackupIndex(Struct, kw_only=True):
     definitions: EngineDefinitions = EngineDefinitions()
     images: dict[str, str] = {}
     tags: dict[str, list[str]] = {}
-    job_images: dict[str, str] = {}  # ids by name
+    job_images: dict[str, str] = {}  # image IDs by image name
     task_images: list[str] = []  # ids
     dumps: dict[str, str] = {}
     dump_sizes: dict[str, int] = {}
@@ -149,7 +150,7 @@ class BackupIndex(Struct, kw_only=True):
     parents: dict[str, SavedParent] = {}
     problems: dict[str, str] = {}
     emptied: dict[str, str] = {}  # by volume or path, the last backup with its content
-    swarm_services: list[str] = []  # whose tasks were writing to the trees
+    swarm_services: list[str] = []  # services whose tasks were writing to the trees
     settings: BackupSettings | None = None  # without repository, key and credentials
     server: SavedServer = field(default_factory=SavedServer)
     volumes: list[Raw] = []  # version 1, as are the next two
@@ -161,10 +162,11 @@ class BackupIndex(Struct, kw_only=True):
         return [tree for group in self.groups for tree in group.trees]
 
     def resolve(self, source: str) -> str:
+        """Return a mount source's path with symlinks resolved as they were at backup time."""
         return self.aliases.get(source, source)
 
     def find_tree(self, source: str) -> SavedTree | None:
-        """Return the tree that holds a mount's source."""
+        """Return the tree that contains a mount's source, or None if it wasn't saved."""
         return next((tree for tree in self.trees if tree.holds(self.resolve(source))), None)
 
 

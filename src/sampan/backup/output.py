@@ -1,4 +1,4 @@
-"""Write a job's answer: lines of JSON that the daemon passes on to the client, or logs."""
+"""Write a job's output: JSON lines that the daemon forwards to the client or logs."""
 
 import sys
 import threading
@@ -33,6 +33,7 @@ class StepCounter:
         self._shown_s = 0.0
 
     def begin(self, text: str) -> None:
+        """Advance to the next step and send `[STEP/TOTAL] text` to the client."""
         self._done, self._shown_s = self._done + 1, time.monotonic()
         send(text=f"[{self._done}/{max(self.total, self._done)}] {text}")
 
@@ -44,7 +45,7 @@ class StepCounter:
             send(progress=human_size(done_bytes) + rest)
 
     def count(self, chunks: Iterable[bytes], total_bytes: int = 0) -> Iterator[bytes]:
-        """Yield the chunks, and show how many bytes they have had."""
+        """Yield the chunks, and report their cumulative size as progress."""
         done_bytes = 0
         for chunk in chunks:
             done_bytes += len(chunk)

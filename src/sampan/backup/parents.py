@@ -92,7 +92,7 @@ def note_parents(parents: dict[str, SavedParent], name: str, root: Path = Path("
         if link or stat.S_ISDIR(file_stat.st_mode):
             saved = SavedParent(file_stat.st_uid, file_stat.st_gid, file_stat.st_mode, link or "")
             parents["/".join(["", *parts])] = saved
-            with suppress(OSError):  # the file system has none
+            with suppress(OSError):  # the file system has no extended attributes
                 for key in () if link else os.listxattr(path):
                     saved.attributes[key] = os.getxattr(path, key)
         return link

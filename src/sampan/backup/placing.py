@@ -29,8 +29,8 @@ from sampan.store.trees.tree_copy import TreeCopy
 from sampan.volumes.folders import remove_folder
 from sampan.volumes.snapshots import REPLACED, name_replaced
 
-UNFINISHED = f"{STAGE}unfinished"  # is in a mount point while its entries are moved
-_KEPT = ".sampan-"  # and the name of the replaced content
+UNFINISHED = f"{STAGE}unfinished"  # exists in a mount point while its entries are moved
+_KEPT = ".sampan-"  # followed by `replaced-TIME`
 
 
 def list_own_entries(folder: Path) -> list[str]:
@@ -73,16 +73,18 @@ def put_tree(work: Path, source: Path, target: Path, *, replace: bool) -> Path |
             raise refuse_overwriting(str(target))
         kept = _make_keep(work, target) / target.name
         with hold_folder(kept.parent) as keep:
-            # So the replaced content is never in a staging directory.
+            # Move first and then swap, so that the replaced content is never in a staging
+            # directory, which cleanup deletes.
             source.rename(keep / kept.name)
             libc.exchange(libc.AT_FDCWD, keep / kept.name, libc.AT_FDCWD, entry)
         return kept
 
 
 def _bring_near(stack: ExitStack, work: Path, source: Path, place: Path, held: Path) -> Path:
-    """Return a path of the source that can be renamed into the pinned directory `place`.
+    """Return a path to the source from which it can be renamed into `destination`.
 
-    A source that was staged on another disk is copied, into a directory that the stack removes.
+    `pinned` is the pinned `destination`. A source that was staged on another disk is copied, into a
+    directory that `stack` removes.
     """
     if not source.is_relative_to(work) or find_top(work, place / "entry") is None:
         return source
@@ -106,6 +108,7 @@ def _make_keep(work: Path, target: Path) -> Path:
 
 
 def _name_own_keep(work: Path) -> Path:
+    """Return a new path in the engine's `backup/replaced`; create only that parent directory."""
     keeps = work.with_name("replaced")
     keeps.mkdir(0o700, exist_ok=True)
     return keeps / name_replaced().removeprefix(REPLACED)
@@ -145,9 +148,9 @@ def shorten_to_missing(root: Path, parts: Sequence[str]) -> Sequence[str]:
 
 
 def move_back(tree: SavedTree, kept: Path, target: Path, end: str = "") -> None:
-    """Move excluded files from the replaced content `kept` into `target`, unless they exist there.
+    """Move excluded files from the `replaced` content into `target`, unless they exist there.
 
-    `end` is the path suffix of both within the tree.
+    `suffix` is the path of both directories within the tree.
     """
     left_out = [path.removeprefix(end) for path in tree.excluded if is_within(path, [end])]
     if tree.patterns and not kept.is_symlink():
@@ -163,7 +166,7 @@ def move_back(tree: SavedTree, kept: Path, target: Path, end: str = "") -> None:
 
 
 def _move_entry(kept: Path, target: Path, parts: Sequence[str]) -> None:
-    """Move an entry to the same path in `target`, and make its missing directories as they were."""
+    """Move an entry to the same path in `target`, recreating missing parent directories."""
     kept.joinpath(*parts).lstat()
     for depth, name in enumerate(parts):
         with (

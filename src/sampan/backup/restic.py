@@ -25,11 +25,12 @@ from sampan.errors import Unavailable, Unsupported
 from sampan.lib.log import fields
 from sampan.lib.needs import RESTIC
 
-_INCOMPLETE = 3  # restic's status for a snapshot that lacks unreadable files
-_CONTACT_S = 60  # since 0.18 restic tries a server for 15 minutes
+_INCOMPLETE = 3  # restic's exit status for a snapshot with unreadable files missing
+_CONTACT_S = 60  # since 0.18, restic retries a server for 15 minutes
 _LOOK_S = 0.2
 _CHUNK = 1 << 20
-_GATHER_S = 0.02  # restic writes a line for each file; waking for each would cost more than it does
+# Restic writes a line per file; waking for each line would cost more CPU than restic uses.
+_GATHER_S = 0.02
 _PROGRESS_BYTES = 1 << 16
 _NOT_UTF8 = re.compile("[\udc80-\udcff]")
 _STACK_FRAME = re.compile(r"\S+\.(go|s):\d+|(main|runtime|github\.com|golang\.org)[./]\S+")
@@ -50,10 +51,10 @@ class ResticFailed(Unavailable):
 
 
 class ResticSnapshot(Struct, dict=True):
-    """`short_id` is a snapshot's name in backups, also after restic has changed its `id`.
+    """A restic snapshot. `short_id` remains the original ID even after restic changes `id`.
 
-    `lost_parts` are the snapshots that a backup's index names and the repository lacks.
-    `changed_parts` have other files than when the backup was made.
+    `lost_parts` are the snapshots that a backup's index references but are missing from the
+    repository. The files of `changed_parts` differ from those that were saved.
     """
 
     id: str
@@ -81,7 +82,7 @@ class ResticSnapshot(Struct, dict=True):
         return int(self.facts["problems"]) + len(self.lost_parts) + len(self.changed_parts)
 
     def check_parts(self, trees: Mapping[str, str]) -> None:
-        """Record the lost and changed parts, given each present snapshot's tree by its name."""
+        """Set `lost_parts` and `changed_parts`, given the existing snapshots' tree hashes by ID."""
         self.lost_parts = self.parts.difference(trees)
         if "trees" in self.facts:  # earlier releases didn't record them
             saved = self.facts["trees"].split("+")
@@ -100,11 +101,11 @@ class ResticFile(Struct):
 
 class _Cause(Struct):
     message: str = ""
-    Err: object = 0  # before 0.17, Go's error as it is: an errno if a system call failed
+    Err: object = 0  # before 0.17, the raw Go error: an errno if a system call failed
 
 
 class _Line(Struct):
-    """The fields that we read of restic's lines of JSON."""
+    """The fields that we use from a line of restic's JSON output."""
 
     message_type: str = ""
     message: str = ""
@@ -135,7 +136,10 @@ class ResticReading(Struct):
 
 
 class Restic:
-    """A repository. `host` names this engine in it, as several may share one."""
+    """A restic repository. `host` identifies this engine, as several may share a repository.
+
+    The constructor raises Unsupported if restic isn't installed.
+    """
 
     def __init__(self, settings: BackupSettings, cache: Path, host: str) -> None:
         self._program = RESTIC.find()
@@ -162,7 +166,7 @@ class Restic:
         on_unread: Callable[[_Line], None] = lambda _: None,
         patience_s: float | None = None,
     ) -> Generator[bytes, None, None]:
-        """Run restic with `feed` as stdin, and yield its output.
+        """Run restic with `stdin_chunks` as stdin, and yield its output.
 
         Closing the generator kills restic. Raises ResticFailed, or Unavailable after `patience_s`
         without progress.
@@ -182,7 +186,7 @@ class Restic:
         with suppress(OSError):  # the user's pipes have reached their limit
             fcntl.fcntl(run.stdout, fcntl.F_SETPIPE_SZ, _CHUNK)
         try:
-            with suppress(BrokenPipeError):  # the status says why
+            with suppress(BrokenPipeError):  # the exit status reports the failure
                 run.stdin.writelines(feed)  # its buffer completes short writes
                 run.stdin.close()
             while True:
@@ -223,7 +227,7 @@ class Restic:
     def open_or_create(self) -> list[ResticSnapshot]:
         """Create the repository unless it exists, and return its snapshots. Raises Unavailable.
 
-        Creating comes first: for a bucket that doesn't exist, restic 0.18 retries a read for long.
+        `init` comes first, because restic 0.18 retries reading a missing bucket for a long time.
         """
         try:
             self._ask("init")
@@ -272,9 +276,10 @@ class Restic:
         watch: Watch = lambda: None,
         patience_s: float | None = None,
     ) -> ResticReading:
-        """Make a snapshot of the paths without what the patterns in `excluded` match.
+        """Create a snapshot of the paths, except for what matches the `excluded` patterns.
 
-        `show` gets the bytes read. Raises Unavailable after `patience_s` without progress.
+        `on_progress` receives the bytes read. Unreadable files are reported in the result. Raises
+        ResticFailed, or Unavailable after `stall_timeout_s` without progress.
         """
         reading = ResticReading()
         known = set(paths)
@@ -317,7 +322,10 @@ class Restic:
         return reading
 
     def save_stream(self, name: str, chunks: Iterable[bytes], tags: Sequence[str]) -> ResticReading:
-        """Make a snapshot of one file; there is none if `chunks` raises."""
+        """Save the chunks as a one-file snapshot; no snapshot is created if `chunks` raises.
+
+        Raises ResticFailed if restic fails or stores a different number of bytes.
+        """
         words = ["backup", "--json", "--quiet", "--host", self.host, "--tag", ",".join(tags)]
         reading = ResticReading()
 
@@ -339,7 +347,7 @@ class Restic:
     def list_files(
         self, snapshot: str, path: str, *, is_recursive: bool = False
     ) -> list[ResticFile]:
-        """Return the entry at a path and those in it; nothing if the snapshot lacks it."""
+        """Return the entry at a path and its children; [] if the snapshot doesn't have the path."""
         depth = ["--recursive"] if is_recursive else []
         listed = self.run("ls", "--json", "--no-lock", *depth, self._resolve(snapshot), path)
         files = [msgspec.json.decode(line, type=ResticFile) for line in listed.splitlines()]
@@ -359,7 +367,7 @@ class Restic:
 
 
 def _listen(descriptor: int, said: deque[str], on_unread: Callable[[_Line], None]) -> None:
-    """Collect restic's stderr in `said`; forward retry and subprocess messages to the user.
+    """Collect restic's stderr in `lines`; forward retry and subprocess messages to the user.
 
     Errors about single files go to `on_unread`.
     """
@@ -403,7 +411,7 @@ def _is_gone(line: _Line) -> bool:
 
 
 def escape_path(path: str, *, then: str = "") -> str:
-    """Return a restic pattern for exactly this path, or for the pattern `then` below it."""
+    """Return a restic pattern for exactly this path, or for `subpattern` below it."""
     escaped = re.sub(r"[\\*?[]", r"\\\g<0>", path)
     return escaped + "/" + re.sub(r"[\\[]", r"\\\g<0>", then) if then else escaped
 

@@ -2,7 +2,7 @@
 
 The snapshot of a backup's index has the tags `sampan=index`, `format`, `parts` (the other
 snapshots), `serial` (its number on its engine: clocks may be wrong) and `lacks` (a hash for each
-problem, and for each place that was emptied).
+problem, and for each volume or path that was emptied).
 """
 
 from collections.abc import Collection, Sequence
@@ -36,6 +36,7 @@ def select_backups(snapshots: Sequence[ResticSnapshot]) -> list[ResticSnapshot]:
 
 
 def list_parts(backups: Sequence[ResticSnapshot]) -> set[str]:
+    """Return the short IDs of the data snapshots that the backups reference."""
     return {part for backup in backups for part in backup.parts}
 
 
@@ -80,6 +81,7 @@ def _name_slot(backup: ResticSnapshot, period: str) -> object:
 
 def _list_lacks(backup: ResticSnapshot) -> set[str]:
     """Return identifiers for everything that is missing from a backup."""
-    unknown = "" if backup.facts["problems"] == "0" else backup.id  # the first release didn't tell
+    # The first release didn't record what was missing.
+    unknown = "" if backup.facts["problems"] == "0" else backup.id
     lacks = set(backup.facts.get("lacks", unknown).split("+")) - {""}
     return lacks | backup.lost_parts | backup.changed_parts

@@ -1,4 +1,4 @@
-"""Measure a file or tree, and tell whether it changes."""
+"""Measure a file or tree, and detect changes to it."""
 
 import errno
 import os
@@ -57,7 +57,10 @@ def scan_tree(
     most_bytes: int = 0,
     note: Note | None = None,
 ) -> TreeScan:
-    """Scan a tree without the `excluded` paths; stop once it exceeds `most_bytes`, if given."""
+    """Scan a tree without the `excluded` paths; stop once it exceeds `max_bytes`, if given.
+
+    Read errors are reported in the result, not raised.
+    """
     scan = TreeScan()
     linked = set()
     errors: list[OSError] = []

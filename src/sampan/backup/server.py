@@ -55,14 +55,14 @@ def renew_swarm_snapshot(client: Client) -> None:
 
 
 def list_task_images(client: Client) -> dict[str, str]:
-    """Return by id the names of the images that this node's tasks run."""
+    """Return the names, by ID, of the images that this node's tasks run."""
     tasks = client.get("/containers/json", encode_filters({"label": [TASK_LABEL]}))
     saved = [task for task in tasks if read_labels(task["Labels"]).get(BACKUP) != "false"]
     return {task["ImageID"]: task["Image"] for task in saved}
 
 
 def take_trees(index: BackupIndex, place: str) -> list[SavedTree]:
-    """Remove and return the index's engine files whose path starts with `place`."""
+    """Remove and return the index's engine files whose path starts with `prefix`."""
     taken = [tree for tree in index.trees if tree.engine_file.startswith(place)]
     for group in index.groups:
         group.trees = [tree for tree in group.trees if tree not in taken]
@@ -151,7 +151,7 @@ def adopt_site_files(index: BackupIndex, folder: str) -> None:
 
 
 def find_missing_site_file(index: BackupIndex, container: ContainerDefinition, folder: str) -> str:
-    """Return a file that the container's site had at the backup and lacks here, or ""."""
+    """Return a file that the container's site had at backup time and is missing here, or ""."""
     labels = read_labels(container.Request.Labels)
     for name in index.server.site_files:
         is_guard = name.lower().endswith(".caddy") and is_site_file(name, labels)
@@ -161,4 +161,5 @@ def find_missing_site_file(index: BackupIndex, container: ContainerDefinition, f
 
 
 def _is_twin(path: Path, name: str) -> bool:
+    """Return whether the path is a file with this name, ignoring case."""
     return path.name.lower() == name.lower() and path.is_file()

@@ -68,7 +68,7 @@ class BackupSession(Struct, frozen=True):
 
     @contextmanager
     def keeping(self, volumes: Iterable[str]) -> Iterator[None]:
-        """Keep volumes from a prune during the block, in which their containers are created."""
+        """Protect volumes from pruning during the block, in which their containers are created."""
         held = self.client.post_raw("/backups/kept", body=list(volumes))
         answer = held.chunks()  # keep a reference: dropping it closes the request
         with closing(held):
@@ -76,10 +76,10 @@ class BackupSession(Struct, frozen=True):
             yield
 
     def choose_backup(self, wanted: str, until_s: int = 0) -> ResticSnapshot:
-        """Return the backup with the `wanted` id. Without one that is this engine's last backup
-        before `until_s` that isn't empty, or else the repository's. Raises NotFound.
+        """Return the newest backup that matches `id_prefix` and was made before `until_s`, if set.
 
-        Warns if the backup is incomplete, or if other engines have matching backups.
+        Prefers non-empty backups, and among those this engine's. Warns if the backup is incomplete,
+        or if other engines have matching backups. Raises NotFound.
         """
         backups = select_backups(self.restic.list_snapshots())
         matches = [
@@ -125,7 +125,10 @@ class BackupSession(Struct, frozen=True):
         return codec.convert(exported, EngineDefinitions)
 
     def create(self, wanted: EngineDefinitions) -> None:
-        """Create the objects whose names are free. Raises EngineError."""
+        """Create the objects that don't exist yet, and forward the engine's warnings.
+
+        Raises EngineError.
+        """
         body = codec.encode(wanted)
         headers = {"Content-Type": JSON_TYPE}
         answer = self.client.call("POST", "/sampan/definitions", headers=headers, body=body)

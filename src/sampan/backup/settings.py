@@ -1,4 +1,4 @@
-"""Check the settings that a user gives, and merge them with the stored ones."""
+"""Validate the backup settings that a user provides, and merge them with the stored ones."""
 
 import os
 from collections.abc import Mapping
@@ -17,7 +17,7 @@ from sampan.lib.labels import tidy_span
 
 
 def merge_settings(stored: BackupSettings, given: Mapping[str, object]) -> BackupSettings:
-    """Return the stored settings overridden by the given ones. Raises InvalidArgument.
+    """Return the stored settings with the `overrides` applied. Raises InvalidArgument.
 
     Paths are added to `include` and `exclude`; adding a path to one removes it from the other.
     """
@@ -42,7 +42,7 @@ def merge_settings(stored: BackupSettings, given: Mapping[str, object]) -> Backu
             raise InvalidArgument(
                 f"{pattern} can't be included", hint="specify a file or directory"
             )
-        included.remove(pattern)  # which only undoes its exclusion
+        included.remove(pattern)  # including a pattern only undoes its exclusion
     for path in included:
         if path == "/" or is_within(path, KERNEL_TREES):
             raise InvalidArgument(
@@ -57,7 +57,11 @@ def merge_settings(stored: BackupSettings, given: Mapping[str, object]) -> Backu
 
 
 def check_places(settings: BackupSettings, given: Mapping[str, object], engine: EngineData) -> None:
-    """Raise InvalidArgument for a missing path or volume, or a new repository above the data."""
+    """Raise InvalidArgument for an unknown volume or a missing included path.
+
+    Also raises it for a new repository in a directory that contains the data root or a backup
+    source.
+    """
     chosen = msgspec.convert(given, BackupSettings)
     volumes = {volume.Name for volume in engine.volumes}
     for name in {*chosen.include, *chosen.exclude} - volumes:

@@ -1,8 +1,8 @@
 """Check the logs of an SQLite database whose file is mounted or restored alone.
 
 SQLite keeps changes in NAME-wal or NAME-journal, and applies such a log to whatever file has that
-NAME. So a present log changes the restored database, and without its saved log it isn't whole:
-https://www.sqlite.org/howtocorrupt.html, sections 1.3 and 1.4.
+NAME. So an existing log changes the restored database, and the database is incomplete without its
+saved log: https://www.sqlite.org/howtocorrupt.html, sections 1.3 and 1.4.
 """
 
 import os
@@ -27,7 +27,7 @@ def is_database(path: Path) -> bool:
 
 
 def list_unmounted_logs(user: DataUser, index: BackupIndex) -> list[str]:
-    """Return the paths in a running container of saved databases' logs that no mount holds."""
+    """Return the container paths of saved databases' non-empty WAL files outside all mounts."""
     mounts = [mount for mount in user.mounts if mount.Type in {"bind", "volume"}]
     mounted = [mount.Destination for mount in mounts]
     logs = []
@@ -54,7 +54,7 @@ def _measure_in_container(pid: int, path: str) -> int:
 
 
 def check_no_log(target: Path) -> None:
-    """Raise Conflict if a log with content lies beside the target."""
+    """Raise Conflict if there is a non-empty log next to the target."""
     for ending in _ENDINGS:
         log = Path(f"{target}{ending}")
         if log.is_file() and log.stat().st_size:
@@ -63,7 +63,7 @@ def check_no_log(target: Path) -> None:
 
 
 def find_saved_ending(restic: Restic, index: BackupIndex, path: str) -> str | None:
-    """Return the ending of the log with content that the backup has for the database at `path`."""
+    """Return the suffix of the non-empty log that the backup has for a database, or None."""
     for ending in _ENDINGS:
         if tree := index.find_tree(path + ending):
             log = tree.narrow(SavedTree(path=path + ending, stored=""))

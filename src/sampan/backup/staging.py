@@ -40,7 +40,7 @@ class NotInBackup(NotFound):
 def fetch_trees(
     session: BackupSession, wanted: Sequence[tuple[SavedTree, Path]], reached: Collection[str]
 ) -> list[Path]:
-    """Restore the trees into staging directories outside `reached`; return their paths.
+    """Restore the trees into staging directories outside `mounted`; return their paths.
 
     Raises NoRoomForFiles up front if they don't fit, and NotInBackup.
     """
@@ -101,6 +101,7 @@ def note_stage(work: Path, folder: Path, kind: str) -> str:
 
 
 def remove_stages(work: Path) -> None:
+    """Delete the staging directories that are registered in the work directory."""
     for link in [*work.glob("stage-*"), *work.glob("copy-*")]:
         stage = link.readlink()
         with suppress(FileNotFoundError, NotADirectoryError), hold_folder(stage.parent) as folder:
@@ -138,6 +139,10 @@ def check_room(session: BackupSession, folder: Path, needed_bytes: int) -> None:
 
 
 def _fetch(session: BackupSession, stage: Path, token: str, trees: list[SavedTree]) -> None:
+    """Restore the trees into `stage` and sync them to disk, reporting progress.
+
+    Raises InsufficientDiskSpace if the disk's reserve is reached.
+    """
     before_bytes = _measure_room(stage)
     total_bytes = sum(tree.disk_bytes for tree in trees)
 

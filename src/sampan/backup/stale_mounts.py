@@ -36,7 +36,7 @@ class StaleMount(Struct, frozen=True):
 
 
 def list_stale_mounts(engine: EngineData, within: list[str]) -> list[StaleMount]:
-    """Return the stale mounts whose sources lie `within` these resolved paths."""
+    """Return the stale mounts whose sources are `within` these resolved paths."""
     folders = {volume.Name: find_folder(volume.Options) for volume in engine.volumes}
     stale: list[StaleMount] = []
     for user in engine.users:
@@ -70,7 +70,7 @@ def _compare(user: DataUser, mount: ResolvedMount, path: str) -> Iterator[StaleM
             return
         others = [other.Destination for other in user.mounts if other != mount]
         inner = [other for other in others if is_within(other, [mount.Destination])]
-        for disk in set(list_mounts_below(Path(path))) - {path}:  # one may have come later
+        for disk in set(list_mounts_below(Path(path))) - {path}:  # it may have been mounted later
             end = disk.removeprefix(path)
             if not is_within(mount.Destination + end, inner):
                 with suppress(OSError):

@@ -1,6 +1,6 @@
-"""Find in a backup what a user names: a volume, a host path, or a path in a container.
+"""Resolve a restore target in a backup: a volume, a host path, or a path in a container.
 
-A project's volumes and containers may go by their short names, if these are unambiguous.
+A project's volumes and containers can be specified by their short names, if these are unambiguous.
 """
 
 import os
@@ -32,7 +32,10 @@ class SavedTarget(Struct, frozen=True):
 
 
 def find_target(restic: Restic, index: BackupIndex, text: str) -> SavedTarget:
-    """Return the target `/PATH`, `VOLUME[:FILE]` or `CONTAINER:PATH`. Raises NotFound."""
+    """Return the target `/PATH`, `VOLUME[:FILE]` or `CONTAINER:PATH`.
+
+    Raises NotFound, or InvalidArgument if the target is ambiguous or contains `..`.
+    """
     if text.startswith("/"):
         return _find_path(index, text)
     name, _, file = text.partition(":")
@@ -59,7 +62,10 @@ def find_target(restic: Restic, index: BackupIndex, text: str) -> SavedTarget:
 
 
 def find_container(index: BackupIndex, name: str) -> ContainerDefinition | None:
-    """Return the saved container of this name, or the first of the service of this name."""
+    """Return the saved container with this name, or the first container of this service.
+
+    Raises InvalidArgument if several projects have the service.
+    """
     containers = {container.Name: container for container in index.definitions.Containers}
     services: dict[tuple[str, str], str] = {}
     for full_name, container in sorted(containers.items()):
@@ -72,7 +78,7 @@ def find_container(index: BackupIndex, name: str) -> ContainerDefinition | None:
 
 
 def _choose(name: str, short_names: Mapping[str, str]) -> str:
-    """Return the full name for a full or short one, or "". Raises InvalidArgument for several."""
+    """Return the full name for a full or short one, or "". Raises InvalidArgument if ambiguous."""
     if name in short_names:
         return name
     matches = sorted(full for full, short in short_names.items() if name and short == name)

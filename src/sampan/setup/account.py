@@ -1,4 +1,4 @@
-"""Check what a rootless engine needs of an ordinary account."""
+"""Check what a rootless engine requires of an unprivileged account."""
 
 import os
 import shlex

@@ -8,7 +8,7 @@ they aren't missing.
 from sampan.linux.cgroups import CgroupLayout, CgroupVersion
 from sampan.setup.findings import Finding, FindingStatus
 
-# what a container's limits need: (version 1's name, version 2's name, why)
+# The controllers for resource limits: (version 1 name, version 2 name, flags that need it).
 _CONTROLLERS = (
     ("memory", "memory", "--memory"),
     ("cpu", "cpu", "--cpus, --cpu-shares"),

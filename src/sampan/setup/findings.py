@@ -30,7 +30,7 @@ class Finding:
     why: str
     area: str = "engine"
     remedy: str = ""
-    need: Need | None = None  # that a package can satisfy
+    need: Need | None = None  # the dependency to install, if a package fixes the finding
 
 
 def rate_absence(*, required: bool) -> FindingStatus:

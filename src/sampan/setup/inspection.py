@@ -1,6 +1,7 @@
 """Run all checks of `sampan setup` for an engine, a hub and a swarm.
 
-The checks change nothing: features are tried by a separate process, in namespaces that end with it.
+The checks change nothing: features are tried by a separate process, in namespaces that are
+destroyed when it exits.
 """
 
 import os
@@ -26,7 +27,7 @@ class EnginePlaces:
 
 
 def inspect(place: EnginePlaces, family: str) -> list[Finding]:
-    """Check this machine. `family` is its package manager, for the commands in remedies."""
+    """Check this host. `package_manager` selects the install commands in the remedies."""
     layout = CgroupLayout.detect()
     # Controllers that are still on cgroup v2 block crun until the engine has moved them.
     runtime = "" if layout.list_unified_controllers() else needs.RUNTIME.find()
@@ -46,7 +47,7 @@ def inspect(place: EnginePlaces, family: str) -> list[Finding]:
 
 
 def inspect_rootless(data_root: Path, family: str) -> list[Finding]:
-    """Check this machine and this ordinary account for a rootless engine."""
+    """Check this machine and this unprivileged account for a rootless engine."""
     wanted = (needs.RUNTIME, needs.NFTABLES, needs.SECCOMP, needs.INIT, *needs.ROOTLESS_NEEDS)
     findings = [*programs.check_programs(family, wanted), *account.check_account()]
     if not can_engine_run(findings):
@@ -63,7 +64,7 @@ def inspect_rootless(data_root: Path, family: str) -> list[Finding]:
 def _check_container_and_disk(
     data_root: Path, runtime: str, answers: Mapping[str, str]
 ) -> Iterator[Finding]:
-    """Judge the trial's container, if it started one with `runtime`, and the data root's disk."""
+    """Yield findings for the probe's container, if it ran one, and for the data root's disk."""
     if (said := answers.get("container")) is not None:
         yield Finding(
             name="a container",

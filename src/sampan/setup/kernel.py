@@ -1,6 +1,6 @@
 """Check the kernel's features.
 
-As root, a process tries each feature (`trial`). Otherwise the kernel's configuration is read
+As root, a probe process tries each feature (trial.py). Otherwise the kernel's configuration is read
 (/proc/config.gz or /boot/config-RELEASE): a feature that is built in or a module is `ok`, though
 the module may not be installed.
 """
@@ -23,7 +23,7 @@ _TRIAL_S = 60.0
 
 @dataclass(frozen=True, slots=True)
 class Feature:
-    """A feature of the kernel. `key` is its name in the trial, `options` are its CONFIG_ names.
+    """A feature of the kernel. `key` is its name in the probe, `options` are its CONFIG_ names.
 
     A feature without options is in every kernel that is recent enough.
     """
@@ -67,7 +67,7 @@ FEATURES = (
 def run_trial(folder: Path, runtime: str) -> dict[str, str]:
     """Try the features in a separate process, and return each one's error ("" if it works).
 
-    Returns nothing if the trial itself fails. Leaves nothing in `folder`.
+    Returns {} if the probe process itself fails. Leaves nothing in `folder`.
     """
     try:
         with tempfile.TemporaryDirectory(prefix=".sampan-setup-", dir=folder) as place:
@@ -100,7 +100,7 @@ def read_configuration(release: str = "", root: Path = Path("/")) -> dict[str, s
 def check_feature(
     feature: Feature, answers: Mapping[str, str], options: Mapping[str, str]
 ) -> Finding:
-    """Judge a feature by the trial's `answers`, or else by the kernel's `options`."""
+    """Evaluate a feature from `probe_errors`, or else from the kernel's config `options`."""
     absent = [name for name in feature.options if name not in options] if options else []
     if feature.key in answers:
         said = answers[feature.key]
@@ -129,7 +129,7 @@ def check_feature(
 
 
 def _suggest_remedy(status: FindingStatus, absent: list[str]) -> str:
-    """Return advice for a lacking feature: a kernel with the `absent` options, or root."""
+    """Return the fix for an unavailable feature: a kernel with the `missing` options, or root."""
     if status is FindingStatus.OK:
         return ""
     if absent:
@@ -138,7 +138,7 @@ def _suggest_remedy(status: FindingStatus, absent: list[str]) -> str:
 
 
 def check_features(answers: Mapping[str, str]) -> list[Finding]:
-    """Judge each kernel feature by the trial's `answers` and the kernel's configuration."""
+    """Evaluate each kernel feature from `probe_errors` and the kernel's configuration."""
     options = read_configuration()
     if answers.get("overlay") and "\toverlay\n" in Path("/proc/filesystems").read_text():
         answers = {**answers, "overlay": ""}  # the kernel supports it; the file system doesn't

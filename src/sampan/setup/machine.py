@@ -50,7 +50,7 @@ def _check_kernel_version(release: str) -> Finding:
 
 
 def check_processor(machine: str, largest: int) -> Finding:
-    """Check for 64 bits by Python's `largest` index: a 32-bit system may have a 64-bit kernel."""
+    """Check for 64 bits by `sys.maxsize`, because a 32-bit system may have a 64-bit kernel."""
     is_wide = largest > 2**32
     return Finding(
         name="processor",
@@ -137,7 +137,7 @@ def find_existing_folder(path: Path) -> Path:
 
 
 def check_disk(data_root: Path, file_system: str, answers: Mapping[str, str]) -> Finding:
-    """Check that the data root's disk has room and, by the trial's `answers`, takes overlays."""
+    """Check that the data root's disk has free space and, per the probe, supports overlays."""
     free_bytes = shutil.disk_usage(find_existing_folder(data_root)).free
     said = answers.get("overlay", "")
     room = f"{file_system or 'disk'}, {free_bytes / _GIB:.1f} GiB free"

@@ -23,7 +23,7 @@ _BRIDGES = {"docker0": "dockerd", "podman0": "podman", "cni0": "Kubernetes"}
 
 
 def check_neighbours(address: str, bridge: str) -> list[Finding]:
-    """Check the engine's socket `address`, other engines, and room for the default `bridge`."""
+    """Check the engine's socket `address`, other engines, and a subnet for `bridge`."""
     ours = is_listening(Path(address.removeprefix("unix://")))
     with Netlink() as netlink:
         claimed = netlink.claimed()
@@ -84,7 +84,7 @@ def find_engines(links: Path = _LINKS) -> list[str]:
 
 
 def check_subnets(claimed: Sequence[Net], *, ours: bool) -> Finding:
-    """Check that a default address pool has a free subnet, unless this engine has one (`ours`)."""
+    """Check that a default address pool has a free subnet, unless this engine already has one."""
     try:
         observed = f"free range in {choose_subnet(DEFAULT_ADDRESS_POOLS, claimed)}"
         enough = True

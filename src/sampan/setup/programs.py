@@ -44,12 +44,12 @@ def _read_version(path: str) -> str:
 
 
 def is_too_old(program: str, said: str) -> bool:
-    """Return whether the version `said` is below the program's oldest supported one."""
+    """Return whether `version` is below the program's oldest supported one."""
     return bool(said) and tuple(map(int, said.split(".")[:2])) < OLDEST.get(program, (0, 0))
 
 
 def check_programs(family: str, wanted: Sequence[Need] = needs.NEEDS) -> list[Finding]:
-    """Check the needed programs and libraries; `family` picks the command to install them."""
+    """Check the needed programs and libraries; `package_manager` selects the install command."""
     return [_check_program(need, family) for need in wanted]
 
 

@@ -27,7 +27,7 @@ _COMMAND_S = 300.0  # a slow machine compiles all of the program at its first st
 
 @dataclass(frozen=True, slots=True)
 class Init:
-    """An init system: its files (name in the package, place, mode) and the enabling commands."""
+    """An init system: its files (name in the package, path, mode) and its commands."""
 
     name: str
     files: tuple[tuple[str, str, int], ...]
@@ -51,7 +51,7 @@ OPENRC = Init(
     (("rc-update", "add", "sampan", "default"), ("rc-service", "sampan", "start")),
 )
 
-USER_SYSTEMD = Init(  # its file is below the user's directory for configuration
+USER_SYSTEMD = Init(  # its file is below the user's configuration directory
     "systemd",
     (("sampan-rootless.service", "systemd/user/sampan.service", 0o644),),
     ("systemctl", "--user", "daemon-reload"),
@@ -83,7 +83,7 @@ def detect(root: Path = Path("/")) -> tuple[Init, bool]:
 
 
 def find_own_command(argument_zero: str, interpreter: str) -> list[str]:
-    """Return the command that starts this program. Links aren't resolved: they outlast upgrades."""
+    """Return the command that starts this program. Symlinks are kept: they outlast upgrades."""
     path = shutil.which(argument_zero)
     if path is None or argument_zero.endswith(".py"):
         return [interpreter, "-m", "sampan.cli"]
@@ -91,7 +91,7 @@ def find_own_command(argument_zero: str, interpreter: str) -> list[str]:
 
 
 def render_file(name: str, command: Sequence[str]) -> str:
-    """Return a packaged service file, with `command` in the place of /usr/bin/sampan."""
+    """Return a packaged service file, with `command` instead of /usr/bin/sampan."""
     text = resources.files("sampan.setup").joinpath(f"units/{name}").read_text()
     program, *more = command
     if name.endswith(".openrc"):

@@ -4,12 +4,12 @@
 
 An empty text means that the feature works. The trial uses the engine's own calls and rules: mounts
 below FOLDER (on the data root's file system), links, nftables rules, and a container of the host's
-files by RUNTIME. Mounts, links and rules end with the process; the caller removes FOLDER. The
-kernel may load modules, as it would for the engine.
+files by RUNTIME. Mounts, links and rules disappear when the process exits; the caller removes
+FOLDER. The kernel may load modules, as it would for the engine.
 
-An ordinary account tries them as a rootless engine would.
+An unprivileged account tries them as a rootless engine would.
 
-The order counts: the mount and network namespaces come first, the filter of system calls last.
+The order matters: the mount and network namespaces come first, and the seccomp filter last.
 """
 
 import ctypes
@@ -61,7 +61,7 @@ def enter_namespaces() -> None:
     libc.mount("", "/", "", libc.MS_PRIVATE | libc.MS_REC)
     for kind in (_CLONE_NEWUTS, _CLONE_NEWIPC):
         libc.unshare(kind)
-    if is_rootless:  # it couldn't return from the next one
+    if is_rootless:  # it couldn't leave the cgroup namespace again
         return
     # Only probe the cgroup namespace, then return: /sys/fs/cgroup is mounted for the original
     # namespace, so a runtime in another one wouldn't find the cgroups that it creates.

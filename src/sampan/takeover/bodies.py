@@ -1,4 +1,4 @@
-"""Turn definitions into requests of the Engine API, which Docker takes as well as Sampan. Pure."""
+"""Convert definitions into Engine API requests, which Docker and Sampan both accept. Pure."""
 
 from collections.abc import Sequence
 from typing import Any
@@ -12,7 +12,7 @@ from sampan.oci.image_config import ImageRunConfig
 from sampan.wire import codec
 from sampan.wire.containers import CreateRequest, EndpointSettings, NetworkingRequest
 
-Json = dict[str, Any]  # an object of the API, passed on as it is
+Json = dict[str, Any]  # an API object, passed on unchanged
 
 _PREDEFINED = frozenset({"default", "bridge", "host", "none", "nat", ""})
 
@@ -23,7 +23,7 @@ def name_container(inspect: Json) -> str:
 
 
 def outline(containers: Sequence[Json]) -> list[ContainerDefinition]:
-    """Return the definitions by which containers are ordered; their images don't matter to that."""
+    """Return definitions that suffice to order the containers; they ignore the image's config."""
     names = {container["Id"]: name_container(container) for container in containers}
     inspected = (codec.convert(container, InspectedContainer) for container in containers)
     return [define_container(container, ImageRunConfig(), names) for container in inspected]
@@ -39,7 +39,7 @@ def render_container(
 ) -> tuple[CreateRequest, dict[str, EndpointSettings]]:
     """Return the request for a container, and the networks to connect afterwards.
 
-    Older engines take only one network with a creation. Anonymous volumes are named, or the
+    Older engines accept only one network at creation. Anonymous volumes are named, or the
     container would get new ones. `image` is the image's name on the new engine.
     """
     request = definition.Request

@@ -8,11 +8,14 @@ from sampan.client.errors import EngineError
 from sampan.takeover.bodies import Json, name_container
 from sampan.takeover.inventory import ignore_statuses
 
-_AT_ONCE = 32  # parallel stops; each waits for its container's stop timeout
+_AT_ONCE = 32  # each stop waits for its container's stop timeout
 
 
 def stop_containers(client: Client, containers: Sequence[Json]) -> None:
-    """Stop the containers at once, each with its own signal and timeout. Raises EngineError."""
+    """Stop the containers in parallel, each with its own signal and timeout.
+
+    Unpauses them first, and ignores those that have exited or are gone. Raises EngineError.
+    """
 
     def stop(container: Json) -> None:
         name = f"/containers/{container['Id']}"
@@ -52,7 +55,7 @@ def start_again(client: Client, containers: Sequence[Json], say: Callable[[str],
 
 
 def remove_container(client: Client, identifier: str) -> None:
-    """Remove the container by force if it exists; its volumes stay."""
+    """Remove the container by force if it exists; its volumes are retained."""
     with ignore_statuses(404):
         client.delete(f"/containers/{identifier}", [("force", "1")])
 

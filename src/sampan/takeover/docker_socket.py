@@ -1,7 +1,7 @@
-"""Put this engine in dockerd's place, so that clients of /run/docker.sock reach it.
+"""Take over dockerd's socket, so that clients of /run/docker.sock reach this engine.
 
-    /run/docker.sock                                  a link to our socket, now
-    /etc/systemd/system/sampan.socket.d/docker.conf   and after each boot, where systemd makes it
+    /run/docker.sock                                  a symlink to our socket
+    /etc/systemd/system/sampan.socket.d/docker.conf   makes systemd create that symlink at boot
 
 An engine that is a service is restarted, so that it has Docker's settings before the first
 container is made.
@@ -55,10 +55,12 @@ def find_own_service(ours: Client) -> str:
 def take_place(docker: Client, ours: Client, drop_in: Path = DROP_IN) -> bool:
     """Link the stopped dockerd's socket to ours and restart this engine. Idempotent.
 
-    Returns False if the engine isn't a service, and must be restarted by hand for new settings.
+    With systemd, also writes the `drop_in`. Returns False if the engine isn't a service, and must
+    be restarted manually for new settings. Raises Unavailable if it is unreachable after the
+    restart.
     """
     socket = Path(docker.endpoint.path)
-    if not socket.is_symlink():  # what dockerd leaves is a socket without a server
+    if not socket.is_symlink():  # dockerd leaves a stale socket behind
         socket.unlink(missing_ok=True)
         socket.symlink_to(ours.endpoint.path)
     service = find_own_service(ours)
@@ -76,7 +78,7 @@ def take_place(docker: Client, ours: Client, drop_in: Path = DROP_IN) -> bool:
 
 
 def give_place(docker: Client, drop_in: Path = DROP_IN) -> None:
-    """Remove the link at Docker's socket, so that dockerd can make its own. Idempotent."""
+    """Remove the symlink at Docker's socket and the drop-in, so dockerd can bind. Idempotent."""
     socket = Path(docker.endpoint.path)
     if socket.is_symlink():
         socket.unlink()

@@ -73,7 +73,7 @@ def load_image(client: Client, image: ImageItem, archive: Iterable[bytes]) -> st
 
 
 def ensure_tags(client: Client, image: ImageItem, identifier: str) -> None:
-    """Give the image `identifier` those of `image`'s tags that the engine doesn't have yet."""
+    """Give the image `image_id` those of `image`'s tags that the engine doesn't have yet."""
     for name in image.tags:
         if not find_image_id(client, name):
             repository, _, tag = name.rpartition(":")
@@ -81,7 +81,7 @@ def ensure_tags(client: Client, image: ImageItem, identifier: str) -> None:
 
 
 def find_image(client: Client, image: ImageItem) -> str:
-    """Return the id that all of the image's tags lead to; "" if there is no such image."""
+    """Return the id that all of the image's tags resolve to; "" if there is no such image."""
     image_ids = {find_image_id(client, name) for name in image.tags or [image.id]}
     return image_ids.pop() if len(image_ids) == 1 else ""
 

@@ -1,4 +1,4 @@
-"""List an engine's objects through its API, and say why some of them can't move."""
+"""List an engine's objects through its API, and explain why some can't be migrated."""
 
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
@@ -19,8 +19,10 @@ _DRIVERS = frozenset({"bridge", "macvlan", "ipvlan"})
 
 
 class ImageItem(msgspec.Struct, frozen=True):
-    """An image to move. `tags` is empty if only a container refers to it. `container` has its files
-    if the engine has lost the image, as Docker 29 does when the last tag moves to another.
+    """An image to migrate. `tags` is empty if only a container refers to it.
+
+    `container` is the ID of a container with the image's files, if the engine has lost the image,
+    as Docker 29 does when the last tag moves to another image.
     """
 
     id: str
@@ -34,7 +36,7 @@ class Inventory(msgspec.Struct, frozen=True, kw_only=True):
 
     `sizes` has the bytes of volumes (by name) and of containers' changes (by id). `ids` is the
     mapping by which `userns-remap` has shifted the owners of its files. `by_systemd` says that
-    systemd makes its control groups.
+    the engine uses the systemd cgroup driver.
     """
 
     images: list[ImageItem]
@@ -108,7 +110,10 @@ def find_shift(info: Json) -> IdMap | None:
 def _find_unlisted(
     client: Client, containers: Sequence[Json], listed: set[str]
 ) -> Iterator[ImageItem]:
-    """Yield the containers' images that `listed` lacks (parents, lost ones), and add them to it."""
+    """Yield the containers' images that aren't in `listed_ids`, and add their IDs to it.
+
+    These are parent images and lost images. Skips containers that can't be migrated.
+    """
     for container in containers:
         identifier = container["Image"]
         if identifier in listed or explain_unmovable_container(container):

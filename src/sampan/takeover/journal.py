@@ -1,15 +1,15 @@
 """Record a migration's progress, so that the next run resumes it and repeats no step.
 
     <data-root>/from-docker/journal.json   this record, replaced as a whole after each step
-    <data-root>/from-docker/<id>.tar       images and changes on their way while one engine is off
+    <data-root>/from-docker/<id>.tar       images and changes in transit while one engine is off
 
 Stages, and what both engines do in them::
 
-    preparing    Docker runs; images and volumes are being copied beside it
-    switching    Docker's containers are stopped; ours are being made
+    preparing    Docker runs; images and volumes are being copied meanwhile
+    switching    Docker's containers are stopped; ours are being created
     moved        ours run, dockerd is off
     returning    ours are stopped; Docker's get what has changed
-    returned     Docker runs, ours is off; another migration brings everything again
+    returned     Docker runs, ours is off; another migration copies everything again
 """
 
 import errno
@@ -104,7 +104,7 @@ class JournalFile:
             return TakeOverJournal()
 
     def lock(self) -> None:
-        """Lock the journal until this process ends, and read it again. Raises TakeOverRuns."""
+        """Lock the journal until this process exits, and read it again. Raises TakeOverRuns."""
         self.folder.mkdir(mode=0o700, parents=True, exist_ok=True)
         held = os.open(self.folder, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
         try:

@@ -32,7 +32,7 @@ _WHITEOUT = ".wh."
 
 
 def read_upper_path(container: Json) -> Path | None:
-    """Return the container's upper directory, if its `inspect` answer names it."""
+    """Return the container's upper directory, if its `inspect` response has one."""
     data = (container.get("GraphDriver") or {}).get("Data") or {}
     return Path(data["UpperDir"]) if data.get("UpperDir") else None
 
@@ -45,12 +45,12 @@ def find_upper(client: Client, container: Json) -> Path | None:
     try:
         mounts = Path(f"/proc/{find_server(client.endpoint.path)}/mountinfo").read_text()
     finally:
-        exported.close()  # the rest isn't wanted
+        exported.close()  # only the mount was needed, not the archive
     return read_upper(mounts, container["Id"])
 
 
 def read_upper(mounts: str, identifier: str) -> Path | None:
-    """Return the upper directory of the overlay named `identifier` in the mountinfo `mounts`."""
+    """Return the upper directory of the container's overlay in the mountinfo `mounts`."""
     match = re.search(
         rf"^(?:\S+ ){{4}}\S*/{identifier} .* - overlay \S+ (?:\S*,)?upperdir=([^,\s]+)",
         mounts,
@@ -113,7 +113,7 @@ def _copy_members(pieces: Iterator[bytes], out: tarfile.TarFile, wanted: set[str
 
 
 def apply_changes(path: Path, target: Path, ids: IdMap | None = None) -> None:
-    """Unpack such an archive into an upper directory, with owners shifted by `ids`."""
+    """Unpack a `save_changes` archive into an upper directory, with owners shifted by `ids`."""
     change = to_machine(ids) if ids else None
     with path.open("rb") as file, Extractor(target, layer=True) as extractor:
         reader = TarReader(file)
@@ -123,7 +123,7 @@ def apply_changes(path: Path, target: Path, ids: IdMap | None = None) -> None:
 
 
 def copy_logs(source: Json, home: Path) -> None:
-    """Copy a container's json-file logs, including rotated ones, into the directory `home`."""
+    """Copy a container's json-file logs, including rotated ones, into `target_dir` if it exists."""
     old = Path(source.get("LogPath") or "/")
     if source["HostConfig"]["LogConfig"]["Type"] == "json-file" and home.is_dir():
         for path in old.parent.glob(f"{source['Id']}-json.log*"):
@@ -132,7 +132,7 @@ def copy_logs(source: Json, home: Path) -> None:
 
 
 class _Pieces(RawIOBase):
-    """An iterator of bytes as a file."""
+    """Adapts an iterator of byte chunks to a readable file."""
 
     def __init__(self, pieces: Iterator[bytes]) -> None:
         super().__init__()

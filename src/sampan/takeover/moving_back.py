@@ -1,8 +1,8 @@
-"""Hand everything to dockerd again, with the changes made since the migration.
+"""Migrate everything back to dockerd, with the changes made since the migration.
 
-While both engines are off, files go back into Docker's volumes and containers, which still exist.
-Only then dockerd starts, because it starts containers at once. New objects are created there
-afterwards. This engine is off in the end; its copies stay.
+While both engines are off, files are copied back into Docker's volumes and containers, which still
+exist. dockerd is started only afterwards, because it starts containers immediately. New objects are
+then created in Docker. This engine remains off, and its copies are retained.
 """
 
 from pathlib import Path
@@ -81,7 +81,11 @@ class MovingBack:
         return failures
 
     def leave(self, *, only_moved: bool = False) -> None:
-        """Save new images, stop this engine's containers and switch it off. Raises DockerRuns."""
+        """Save new images, stop this engine's containers, and stop and disable the engine.
+
+        Also sets the containers' restart policy to "no" and deletes the engine's bridges. Raises
+        DockerStillRunning.
+        """
         data = self._journal.data
         if is_other(self._docker, self._ours):
             raise DockerRuns
@@ -98,7 +102,7 @@ class MovingBack:
                     progress = self._report.begin(f"image {name_image(image)}", image.size)
                     keep_image(self._ours, image, self._journal.locate_archive(image.id), progress)
             self._report.say("stopping this engine's containers")
-            for container in data.source.containers:  # or they'd start with it, beside Docker's
+            for container in data.source.containers:  # or they'd run alongside Docker's
                 keep_stopped(self._ours, container["Id"])
             stop_containers(self._ours, data.source.running)
             self._report.say("disabling this engine")
@@ -124,7 +128,7 @@ class MovingBack:
         self._journal.save()
 
     def _select_moved(self, here: Inventory) -> Inventory:
-        """Return the objects of `here` that came from Docker."""
+        """Return the objects of `inventory` that came from Docker."""
         data = self._journal.data
         return msgspec.structs.replace(
             here,
@@ -139,9 +143,9 @@ class MovingBack:
         )
 
     def _begin_again(self, here: Inventory) -> None:
-        """Record `here` as the state to migrate back after an interrupted attempt.
+        """Record `inventory` as the state to migrate back after an interrupted attempt.
 
-        Restores in `here` the restart policies and running states from before that attempt.
+        Restores in `inventory` the restart policies and running states from before that attempt.
         """
         data = self._journal.data
         known = {container["Id"]: container for container in data.source.containers}
@@ -221,7 +225,11 @@ class MovingBack:
             self._journal.save()
 
     def arrive(self) -> int:
-        """Create new objects in Docker and start the containers; return how many failed."""
+        """Create new objects in Docker and start the containers; return how many failed.
+
+        Stops Docker's containers whose copies were removed. If nothing failed, marks the journal
+        `returned` and deletes the archives.
+        """
         data = self._journal.data
         images = {ours: docker for docker, ours in data.images.items()}
         for image in data.source.images:

@@ -1,8 +1,8 @@
 """Migrate everything from Docker to this engine, in two phases.
 
 `prepare` copies images and volumes while Docker keeps running. The second phase is short:
-`leave_docker` stops Docker's containers and dockerd, and `arrive` copies what has changed meanwhile
-and starts the containers here. Docker's own files are only read.
+`shut_down_docker` stops Docker's containers and dockerd, and `finish` copies what has changed
+meanwhile and starts the containers here. Docker's own files are only read.
 """
 
 from sampan.client.api import Client
@@ -63,14 +63,14 @@ class MovingIn:
             if image.id in images and find_image_id(self._ours, images[image.id]):
                 continue
             image_id = find_image(self._ours, image)
-            if image_id != image.id:  # not there, or a tag means another one
+            if image_id != image.id:  # missing, or a tag points to a different image
                 progress = self._report.begin(f"image {name_image(image)}", image.size)
                 image_id = load_image(self._ours, image, save_image(self.docker, image, progress))
             images[image.id] = image_id
             self.journal.save()
 
     def leave_docker(self) -> None:
-        """Stop Docker's containers, then switch dockerd off."""
+        """Stop Docker's containers, then stop and disable dockerd."""
         self.stop_docker()
         self._report.say("disabling dockerd")
         path = self.docker.endpoint.path
@@ -81,10 +81,14 @@ class MovingIn:
         processes.switch_off(path, processes.DOCKER)
 
     def stop_docker(self) -> None:
-        """Stop Docker's containers, and save what can't be asked once dockerd is off."""
+        """Stop Docker's containers, and save what can't be queried once dockerd is off.
+
+        That is the inventory, new images, and each container's upper directory or changed files.
+        Sets the journal's stage to `switching`.
+        """
         data = self.journal.data
         old = read_inventory(self.docker)
-        self._bring_images(old)  # the last chance for those that came since
+        self._bring_images(old)  # the last chance for images added since `prepare`
         self.journal.forget_copies()
         stopped = data.old.running if data.stage is TakeOverStage.SWITCHING and data.old else []
         before = {container["Id"]: container for container in stopped}
@@ -117,7 +121,11 @@ class MovingIn:
         return take_place(self.docker, self._ours)
 
     def arrive(self) -> int:
-        """Create Docker's objects here and start the containers; return how many failed."""
+        """Create Docker's objects here and start the containers; return how many failed.
+
+        Stops early if a volume fails. If nothing failed, marks the journal `moved` and deletes the
+        archives.
+        """
         data = self.journal.data
         maker = self._create_maker(data.source)
         maker.bring_volumes(last=True)
@@ -137,7 +145,7 @@ class MovingIn:
 
 
 def find_conflicts(new: Inventory, here: Inventory, journal: JournalFile) -> list[str]:
-    """Return the objects of `new` whose names are taken `here`.
+    """Return the `incoming` objects whose names are taken in the `local` inventory.
 
     With such a conflict, a container could start on the wrong data.
     """
@@ -163,7 +171,7 @@ def _list_subnets(network: Json) -> list[str]:
 
 
 def find_new(old: Inventory, journal: JournalFile) -> Inventory:
-    """Return the objects of `old` that no earlier run has brought yet."""
+    """Return the inventory's objects that no earlier run has migrated yet."""
     data = journal.data
     return Inventory(
         images=[image for image in old.images if image.id not in data.images],

@@ -1,7 +1,7 @@
-"""Switch whole engines off and on, and remove the bridges that a stopped engine leaves.
+"""Stop and start whole engines, and remove the bridges that a stopped engine leaves behind.
 
-An engine that is a service is disabled too, or both would start their containers after a reboot. An
-engine that was started by hand gets SIGTERM, and is started by hand again.
+An engine that is a service is also disabled, or both engines would start their containers after a
+reboot. A manually started engine gets SIGTERM, and must be started manually again.
 """
 
 import os
@@ -65,8 +65,9 @@ def find_service(pid: int, units: Sequence[str], proc: Path = Path("/proc")) -> 
 
 
 def refuse_other_service(path: str, units: Sequence[str], proc: Path = Path("/proc")) -> None:
-    """Raise DockerUnitEnabled if the engine at `path` is an enabled service of another name
-    (snap's, say), which can't be switched off permanently. Raises OSError too.
+    """Raise DockerUnitEnabled if the engine at `path` is an enabled unit other than `units`.
+
+    Such a unit, for example snap's, can't be disabled by the migration. Also raises OSError.
     """
     pid = find_server(path)
     if find_service(pid, units, proc):
@@ -120,7 +121,7 @@ def _find_installed(units: Sequence[str]) -> Sequence[str]:
 
 
 def _end(pid: int) -> None:
-    """Send SIGTERM to the process and wait for its end. Raises StillRuns."""
+    """Send SIGTERM to the process and wait for it to exit. Raises StillRuns."""
     held = libc.pidfd_open(pid)
     try:
         libc.pidfd_send_signal(held, signal.SIGTERM)
@@ -144,8 +145,8 @@ def switch_on(service: str, units: Sequence[str]) -> bool:
 def clear_bridges(networks: Iterable[Json]) -> list[str]:
     """Remove a stopped engine's unused bridges with their masquerading rules; return their names.
 
-    Their routes would take the packets of new networks with the same subnets. The engine makes them
-    again when it starts.
+    Their routes would take the packets of new networks with the same subnets. The engine creates
+    them again when it starts.
     """
     names = {name_bridge(network): network for network in networks if is_made_by_engine(network)}
     removed = []
@@ -163,8 +164,9 @@ def clear_bridges(networks: Iterable[Json]) -> list[str]:
 
 
 def is_made_by_engine(network: Json) -> bool:
-    """Return whether the engine made the network's bridge. A bridge that the user named may be the
-    machine's own, which the network's successor finds by that name.
+    """Return whether the engine created the network's bridge.
+
+    A bridge with a custom name may belong to the host; the recreated network finds it by that name.
     """
     return network["Driver"] == "bridge" and name_bridge(network).startswith(
         ("docker0", "sampan", f"br-{network['Id'][:12]}")
@@ -172,13 +174,16 @@ def is_made_by_engine(network: Json) -> bool:
 
 
 def name_bridge(network: Json) -> str:
-    """Return the name of the bridge device of a network, given its `inspect` answer."""
+    """Return the name of the bridge device of a network, given its `inspect` response."""
     options = network.get("Options") or {}
     return str(options.get("com.docker.network.bridge.name") or f"br-{network['Id'][:12]}")
 
 
 def _stop_masquerading(subnet: str, bridge: str) -> None:
-    """Delete dockerd's rule for a removed bridge: it would hide the senders in our network."""
+    """Delete dockerd's rule for a removed bridge, ignoring failures.
+
+    The rule would rewrite the source addresses in our network.
+    """
     program = shutil.which("ip6tables" if ":" in subnet else "iptables")
     if program is None or not subnet:
         return

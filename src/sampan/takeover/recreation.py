@@ -1,6 +1,6 @@
 """Create and start on one engine the networks, volumes and containers that another one had.
 
-Each step reads the journal first and notes what it has done, so it can be repeated. A failure of
+Each step reads the journal first and records what it has done, so it can be repeated. A failure of
 one object is reported and doesn't stop the others.
 """
 
@@ -64,8 +64,10 @@ class MoveReporter(Protocol):
 
 
 class Maker:
-    """Creates the objects of `old` on `client`'s engine. `made` and `images` map the old ids of
-    containers and images to the new ones; new containers are added to `made`.
+    """Creates the objects of the `source` inventory on `client`'s engine.
+
+    `container_ids` and `image_ids` map old IDs to new ones; new containers are added to
+    `container_ids`. `failures` counts the objects that failed.
     """
 
     def __init__(
@@ -107,7 +109,7 @@ class Maker:
     # --- volumes ----------------------------------------------------------------------------------
 
     def bring_volumes(self, *, last: bool) -> None:
-        """Create the volumes and copy their files. With `last` they are noted as complete."""
+        """Create the volumes and copy their files. With `is_final`, record them as complete."""
         for volume in self._old.volumes:
             if not explain_unmovable_volume(volume):
                 self._try(
@@ -115,7 +117,7 @@ class Maker:
                 )
 
     def _bring_volume(self, volume: Json, *, last: bool) -> None:
-        """Create the volume on the new engine and copy its files; `last` marks it as done.
+        """Create the volume on the new engine and copy its files; `is_final` marks it as done.
 
         If the disk is full, removes the partial volume and raises NoRoom.
         """
@@ -144,8 +146,8 @@ class Maker:
         done[name] = last
 
     def _drop_volume(self, name: str) -> None:
-        """Remove a half-copied volume, which would leave the engine no room to work."""
-        with suppress(EngineError):  # a container has it
+        """Remove a half-copied volume, which would leave the engine no disk space."""
+        with suppress(EngineError):  # a container uses it
             self._client.delete(f"/volumes/{quote(name)}")
             del self._journal.data.volumes[name]
 
@@ -194,7 +196,8 @@ class Maker:
         self._fill(container, self._made[container["Id"]])
 
     def _define(self, container: Json) -> ContainerDefinition:
-        """Return the container's definition, without the settings that its image brings along."""
+        """Return the container's definition, without the settings that it inherits from its image.
+        """
         inspected = codec.convert(container, InspectedContainer)
         image = self._client.get(
             f"/images/{self._images.get(inspected.Image, inspected.Image)}/json"
@@ -203,17 +206,16 @@ class Maker:
         return define_container(inspected, settings, self._names, self._old.default_runtime)
 
     def _name_image(self, container: Json) -> str:
-        """Return the image's name in the container's settings if that still means the same image,
-        else the image's new id."""
+        """Return the container's image name if it still refers to that image, else the new ID."""
         name: str = container["Config"]["Image"]
         new = self._images.get(container["Image"], container["Image"])
-        with suppress(EngineError):  # also for a name that this engine can't read
+        with suppress(EngineError):  # also for a name that this engine can't parse
             if find_image_id(self._client, name) == new:
                 return name
         return str(new)
 
     def _fill(self, container: Json, identifier: str) -> None:
-        """Give the new container `identifier` its predecessor's changed files and logs, once."""
+        """Copy the old container's changed files and logs into the container `new_id`, once."""
         filled = self._journal.data.filled
         if identifier in filled:
             return
@@ -262,7 +264,7 @@ class Maker:
                 self._try(f"container {name}", partial(self._start, identifier, container))
 
     def _start(self, identifier: str, container: Json) -> None:
-        """Start the new container, pause it if the old one was paused, and note that."""
+        """Start the new container, pause it if the old one was paused, and record the start."""
         self._client.post(f"/containers/{identifier}/start")
         if container["State"].get("Paused"):
             self._client.post(f"/containers/{identifier}/pause")
@@ -270,8 +272,9 @@ class Maker:
 
 
 def is_leftover_copy(container: Json, present: Json) -> bool:
-    """Return whether `present` is a copy of `container` left by an interrupted migration: it has
-    the same settings and never started.
+    """Return whether `existing` is a copy of `container` left by an interrupted migration.
+
+    Such a copy has the same settings and has never started.
     """
     never = present["State"]["Status"] == "created"
     same = ("Hostname", "Cmd", "Labels")

@@ -83,7 +83,7 @@ def plan_settings(
 
 
 def _find_refusal(text: str, program: list[str]) -> str:
-    """Return why `program` refuses the daemon.json `text`; "" if it takes it."""
+    """Return why `program` rejects the daemon.json `text`; "" if it is valid."""
     with tempfile.NamedTemporaryFile("w", suffix=".json") as trial:
         trial.write(text)
         trial.flush()
@@ -103,6 +103,7 @@ def read_settings(path: Path) -> str:
 
 
 def write_settings(settings: Settings, target: Path) -> None:
+    """Write the planned daemon.json atomically, unless it is empty."""
     if settings.text:
         target.parent.mkdir(parents=True, exist_ok=True)
         write_atomic(target, settings.text.encode(), mode=0o644)

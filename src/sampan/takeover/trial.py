@@ -1,4 +1,4 @@
-"""Start a trial container with the new settings, while Docker's containers still run.
+"""Start a test container with the new settings, while Docker's containers still run.
 
 The running engine has other settings. So a second one is started in a temporary directory, with all
 settings that affect how containers run. It has no networks: Docker's are still in use.
@@ -90,7 +90,7 @@ def _run_engine(program: list[str], folder: Path) -> Iterator[Client]:
 
 
 def _run_container(client: Client) -> None:
-    """Run the host's `true` in a trial container; raise NothingStarts if it fails."""
+    """Run the host's `true` in a test container; raise NothingStarts if it fails."""
     headers = {"Content-Type": "application/x-tar"}
     query = [("fromSrc", "-"), ("repo", "trial")]
     client.call("POST", "/images/create", query=query, headers=headers, body=_EMPTY_TAR).read()

@@ -1,8 +1,8 @@
 """Track the volume copies that this node has received from or sent to other nodes.
 
-    <volumes>/.moving/<name>/     there is one for each volume that moves, or was sent or received
+    <volumes>/.moving/<name>/     one per volume that moves, or was sent or received
       copy.json                   the last copy received completely: its mark, its tree
-      <mark>/                     that tree, until it is put in the volume's place
+      <mark>/                     that tree, until it becomes the volume's content
       sent-<node>                 what a node has: mark of the last pass, files' signatures
 
 Writing copy.json commits a copy once its tree is on disk; an earlier interruption leaves the
@@ -86,7 +86,8 @@ class Copies:
     def receive(self, name: str, mark: str, base: str, source: BlockingSource) -> None:
         """Receive the copy `mark`, sharing unchanged files with the copy `base`.
 
-        Raises DataLoss, InvalidArgument, OSError; then everything is as before.
+        Replaces the previous copy. Raises DataLoss, InvalidArgument or OSError, and then leaves the
+        previous copy unchanged.
         """
         self.note(name)
         folder = self._folder(name)
@@ -113,25 +114,28 @@ class Copies:
         if copy is None or copy.placed_ns:
             return
         tree = self._folder(name) / copy.mark
-        if tree.is_dir():  # else a crash came between these two steps
+        if tree.is_dir():  # else a crash happened between these two steps
             self._volumes.replace(name, tree)
         self._keep(name, ReceivedCopy(mark=copy.mark, placed_ns=gotime.now_ns()))
 
     def drop_copy(self, name: str) -> None:
-        """Delete the received copy; the volume stays."""
+        """Delete the received copy; the volume is retained."""
         (self._folder(name) / "copy.json").unlink(missing_ok=True)
         if self.knows(name):
             self._clean(name, None)
 
     def forget(self, name: str) -> None:
-        """Delete all copies and notes of a volume that no longer moves; the volume stays."""
+        """Delete all copies and records of a volume that no longer moves; retain the volume."""
         if self.knows(name):
             remove_tree(self._folder(name))
 
     # --- sending ----------------------------------------------------------------------------------
 
     def send(self, name: str, node: str, mark: str, base: str, out: BlockingSink) -> int:
-        """Write the changes since `base` for a node; return the bytes of the files sent."""
+        """Write the changes since `base` to `out`; return the bytes of the files sent.
+
+        Records the files' signatures under `mark`, as the base of the next transfer to this node.
+        """
         self.note(name)
         record = self._folder(name) / f"sent-{node}"
         leaving = TreeSender(self._volumes.mountpoint(name), self._read_signatures(record, base))
@@ -145,12 +149,12 @@ class Copies:
         return bool(self._read_signatures(self._folder(name) / f"sent-{node}", base))
 
     def _read_signatures(self, record: Path, base: str) -> Mapping[str, int]:
-        """Return the files' signatures from the last sending if its mark is `base`, else none."""
+        """Return the files' signatures from the last transfer if its mark is `base`, else {}."""
         if not base or not record.exists():
             return {}
         try:
             sent = msgspec.msgpack.decode(record.read_bytes(), type=_Sent)
-        except msgspec.DecodeError:  # it isn't synced
+        except msgspec.DecodeError:  # the record isn't fsynced, so a crash may truncate it
             return {}
         return sent.signatures if sent.mark == base else {}
 
@@ -164,7 +168,7 @@ class Copies:
         write_atomic(self._folder(name) / "copy.json", msgspec.json.encode(copy))
 
     def _clean(self, name: str, kept: ReceivedCopy | None) -> None:
-        """Delete all received trees but `kept`."""
+        """Delete all received trees except that of `retained`."""
         for path in list(self._folder(name).iterdir()):
             if path.is_dir() and (kept is None or path.name != kept.mark):
                 remove_tree(path)

@@ -1,4 +1,4 @@
-"""Fills a new volume from the image: a directory's content, owners and modes.
+"""Populate a new volume from the image (copy-up): a directory's content, owners and modes.
 
 Docker's rule: only an empty volume is filled, and its directory takes the owner and mode of the
 image's. Hard links stay hard links. A container may already be using the volume, so everything is
@@ -25,7 +25,7 @@ _FILE = os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC
 def copy_tree(source: Path, target: Path, ids: IdMap | None = None) -> None:
     """Copy the content of directory `source` into the directory `target`, attributes included.
 
-    With `ids` the files get the owners that the machine has for those of that user namespace.
+    With `ids`, the owners are mapped from that user namespace to host IDs.
     """
     change = to_machine(ids) if ids else None
     with Extractor(target, layer=False) as extractor:
@@ -78,7 +78,7 @@ def _read_xattrs(path: str) -> dict[str, bytes]:
 
 
 class _Data(TarReader):
-    """Gives the extractor a member's data from a file."""
+    """Supplies a tar member's data to the extractor from a file."""
 
     def __init__(self, path: str) -> None:
         self._path = path

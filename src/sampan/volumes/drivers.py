@@ -25,7 +25,7 @@ class NoSuchDriver(NotFound):
 
 
 def check_options(name: str, options: Mapping[str, str]) -> None:
-    """Raise InvalidArgument, in Docker's words, for options that the local driver doesn't take."""
+    """Raise InvalidArgument, with Docker's message, for options that the local driver rejects."""
     for key in options:
         if key not in _KNOWN:
             raise InvalidArgument(f'create {name}: invalid option: "{key}"')
@@ -66,13 +66,13 @@ def is_host_bind(options: Mapping[str, str]) -> bool:
 
 
 def _resolve_word(word: str) -> str:
-    """Resolve the host name in an `addr=` option, since the kernel wants an address."""
+    """Resolve the host name in an `addr=` option, since the kernel requires an IP address."""
     key, _, host = word.partition("=")
     return f"addr={_resolve(host)}" if key == "addr" else word
 
 
 def _resolve(host: str) -> str:
-    """Resolve a network volume's host to an IP address, preferring IPv4."""
+    """Resolve a host name to an IP address, preferring IPv4. Raises InvalidArgument."""
     try:
         address_infos = socket.getaddrinfo(host, None, type=socket.SOCK_STREAM)
         return str(min(address_infos)[4][0])  # IPv4 first

@@ -35,7 +35,7 @@ def can_clone(folder: str | Path, target: Path) -> bool:
 
 
 def sign_tree(root: str | Path, facts: Callable[[os.stat_result], Hashable]) -> int | None:
-    """Return a hash of a tree's names and their `facts`; None if it can't be read as a whole."""
+    """Return a hash of a tree's paths and their `stat_key`; None if any part is unreadable."""
     try:
         return sum(hash((path, facts(file_stat))) for path, file_stat in walk_tree(root))
     except OSError:

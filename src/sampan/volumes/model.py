@@ -10,7 +10,7 @@ from sampan.errors import InvalidArgument, NotFound
 
 ANONYMOUS_LABEL = "com.docker.volume.anonymous"
 
-MAX_NAME = 255  # it names a directory
+MAX_NAME = 255  # the name is used as a directory name
 _NAME = re.compile(r"[a-zA-Z0-9][a-zA-Z0-9_.-]+")
 
 
@@ -26,7 +26,7 @@ class LocalVolume(Struct, frozen=True):
 
     @property
     def anonymous(self) -> bool:
-        """True if it was made without a name; `volume prune` removes such volumes by default."""
+        """Whether it was created without a name; `volume prune` removes these by default."""
         return ANONYMOUS_LABEL in self.labels
 
 

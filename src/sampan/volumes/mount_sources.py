@@ -19,7 +19,7 @@ class DataPlace(Struct, frozen=True):
 
     name: str  # the volume's name, or else the path
     path: Path
-    is_volume: bool = False  # it is in the engine's directory
+    is_volume: bool = False  # a plain volume in the data root
     is_remote: bool = False  # on a file server (volume options), or on an unresponsive disk
     has_files: bool = True  # False for devices, kernel file systems and missing paths
     links: tuple[Path, ...] = ()  # the symlinks that lead to `path`
@@ -53,12 +53,13 @@ def find_place(store: VolumeStore, volume_name: str, source: str) -> DataPlace |
 
 
 def _find_host_place(source: str) -> DataPlace | None:
+    """Resolve a host path's symlinks and classify it; return None for a socket."""
     links = []
 
     def read_link(parts: list[str]) -> str | None:
         link = Path("/", *parts)
         with suppress(OSError):  # not a symlink, or missing
-            target = os.readlink(link)  # noqa: PTH115 - a Path would drop a "." or a last slash
+            target = os.readlink(link)  # noqa: PTH115 - a Path would drop a "." or a trailing slash
             links.append(link)
             return target
         return None

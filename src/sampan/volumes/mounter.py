@@ -1,6 +1,7 @@
 """Make volumes ready for containers: mount those with options, and fill empty ones from an image.
 
-All methods block. They hold only the volume's own lock, as its server may not answer.
+All methods block. They hold only the volume's own lock, because its file server may be
+unresponsive.
 """
 
 import os
@@ -21,7 +22,8 @@ from sampan.volumes.model import LocalVolume
 class VolumeMounter:
     def __init__(self, get_lock: Callable[[str], AbstractContextManager[object]]) -> None:
         self._get_lock = get_lock
-        self._users: defaultdict[str, set[str]] = defaultdict(set)  # of volumes with options
+        # By name, for volumes with options.
+        self._users: defaultdict[str, set[str]] = defaultdict(set)
 
     def acquire(self, volume: LocalVolume, user: str) -> None:
         """Mount a volume with options, until its last user's `release`.
@@ -93,9 +95,10 @@ def _is_mounted(volume: LocalVolume) -> bool:
 
 
 def _mount_device(wanted: KernelMount, target: Path) -> None:
+    """Perform the mount at `target`. Raises Internal, with Docker's message."""
     try:
         mount_all([wanted], target)
-    except OSError as error:  # the options may have passwords
+    except OSError as error:  # omit the options, which may contain passwords
         raise Internal(
             f"error while mounting volume '{target}': failed to mount local volume: "
             f"mount {wanted.source}:{target}: {(error.strerror or str(error)).lower()}"

@@ -1,6 +1,7 @@
 """Take and restore the snapshots of volumes and bind mounts that updates use.
 
-    <volumes>/.binds/<hash of the path>/_snapshots/    those of a bind mount, laid out as a volume's
+    <volumes>/.binds/<hash of the path>/_snapshots/    a bind mount's, in the same layout as a
+    volume's
 
 A restore overwrites in place, since others may have the directory mounted. It saves the current
 content first, reverts to that on failure, and can be repeated after a crash.
@@ -34,11 +35,11 @@ from sampan.volumes.open_files import find_holder
 from sampan.volumes.snapshots import DATA, VolumeSnapshot, VolumeSnapshots, name_replaced
 from sampan.volumes.store import VolumeStore
 
-COPIED_BYTES = 1_000_000_000  # at most, unless a snapshot is asked for
+COPIED_BYTES = 1_000_000_000  # does not apply to explicitly requested snapshots
 COPIED_FILES = 200_000
 BINDS = ".binds"  # not a valid volume name
 
-_TICK_NS = 2 * NANOS  # the coarsest times of files
+_TICK_NS = 2 * NANOS  # the coarsest granularity among file systems
 _OF_HOST = {"/", "/etc", "/home", "/root", "/tmp", "/usr", "/var", "/var/log", "/var/tmp"}  # noqa: S108
 _COMPARED = attrgetter("st_mode", "st_uid", "st_gid", "st_mtime_ns")
 
@@ -51,7 +52,7 @@ class SnapshotObstacle(Struct, frozen=True):
 
 
 class PlaceMoved(OSError):
-    """A path leads elsewhere than when it was mounted."""
+    """A path resolves to a different location than when it was mounted."""
 
 
 class LeftHalfway(OSError):
@@ -98,7 +99,7 @@ class PlaceSnapshots:
         return None
 
     def check_unmoved(self) -> None:
-        """Raise PlaceMoved if a symlink has appeared in the path, and OSError if that is gone."""
+        """Raise PlaceMoved if a symlink has appeared in the path, or OSError if it is gone."""
         with self._open():
             return
 
@@ -141,11 +142,12 @@ class PlaceSnapshots:
         sync_folder(draft)
 
     def finish_copy(self, draft: Path, progress: Progress) -> None:
+        """Bring the draft up to date with the location. Raises OSError."""
         with self._open() as opened:
             _copy(opened, self._locate(draft, opened), progress)
 
     def keep(self, name: str, draft: Path) -> None:
-        """Make a finished copy the snapshot `name`."""
+        """Sync a finished draft to disk and commit it as the snapshot `name`."""
         sync_folder(draft)
         self.stored.add(name, draft)
 
@@ -184,6 +186,7 @@ class PlaceSnapshots:
         return self.stored.get(name)
 
     def _overwrite(self, snapshot: VolumeSnapshot) -> None:
+        """Overwrite the location in place with the snapshot's content, and sync it to disk."""
         with self._open() as opened:
             saved = self._locate(snapshot.folder, opened)
             if opened.is_dir():
@@ -206,7 +209,7 @@ class PlaceSnapshots:
         if opened.is_dir():
             return folder / DATA
         copy = folder / DATA / self._place.path.name
-        if copy.is_symlink() or copy.is_dir():  # an entry of the directory that it once was
+        if copy.is_symlink() or copy.is_dir():  # saved when the location was a directory
             raise PlaceMoved(f"a file has replaced the directory {self._place.path}")
         return copy
 
@@ -224,7 +227,7 @@ class PlaceSnapshots:
 
 
 def expire_snapshots(store: VolumeStore, spared: Collection[str] = ()) -> None:
-    """Delete the expired automatic snapshots of all volumes and bind mounts, except `spared`."""
+    """Delete the expired automatic snapshots of all volumes and bind mounts, except `exempt`."""
     binds = store.mountpoint(BINDS).parent.glob("*")
     homes = [LocalVolume("", "local", folder / DATA, 0) for folder in binds]
     for volume in (*store.list(), *homes):

@@ -2,9 +2,9 @@
 
     <volumes>/<name>/_snapshots/<snapshot>/_data   the time of <snapshot> is when it was taken
     .../before-rollback/for-<snapshot>             names the rollback that replaced this content
-    .../before-update-*, .../replaced-*            an update's; content that was set back
+    .../before-update-*, .../replaced-*            taken by an update; content replaced by a restore
 
-Every copy is made as a draft beside the volumes, synced, and then renamed into its place: that is
+Every copy is made as a draft beside the volumes, synced, and then renamed into place: that is
 the commit point. The next start deletes drafts. Snapshots are in their volume's directory, so they
 are renamed, removed and restored with it.
 
@@ -36,9 +36,9 @@ from sampan.volumes.folders import remove_folder, sign_tree
 from sampan.volumes.model import LocalVolume
 
 BEFORE_ROLLBACK = "before-rollback"
-BEFORE_UPDATE, REPLACED = "before-update-", "replaced-"  # begin the names of the engine's own
-RESUMED = ".resumed"  # ends the name of one from the middle of a deploy
-KEPT, KEPT_NS = 3, 7 * 86400 * NANOS  # of each of these three kinds
+BEFORE_UPDATE, REPLACED = "before-update-", "replaced-"  # of automatic snapshots
+RESUMED = ".resumed"  # of a snapshot taken in the middle of a deploy
+KEPT, KEPT_NS = 3, 7 * 86400 * NANOS  # for each of these three kinds
 DATA = "_data"
 
 _OWN = re.compile(rf"({BEFORE_UPDATE}|{REPLACED})\d{{8}}-\d{{6}}\..+")
@@ -69,7 +69,7 @@ class VolumeSnapshot(Struct, frozen=True):
 
 
 def format_time(moment_ns: int) -> str:
-    """Return a moment as a part of a snapshot's name, in UTC."""
+    """Format a timestamp in UTC for use in a snapshot's name."""
     return re.sub(r"[-:]", "", gotime.format_ns(moment_ns)[:19]).replace("T", "-")
 
 
@@ -130,7 +130,7 @@ class VolumeSnapshots:
         return None
 
     def expire(self, scratch: Path, spared: Collection[str] = ()) -> None:
-        """Delete the engine's own snapshots that are too old or too many, unless `spared`."""
+        """Delete the automatic snapshots that are too old or too many, except `exempt`."""
         for kind in (BEFORE_UPDATE, REPLACED, RESUMED):
             own = [snapshot for snapshot in self.list_all() if snapshot.kind == kind]
             # Snapshots dated in the future by a wrong clock count as the oldest.
@@ -141,7 +141,10 @@ class VolumeSnapshots:
                     self.remove(snapshot.name, scratch)
 
     def choose_name(self, asked: str) -> str:
-        """Return a name for a new snapshot: `asked`, or the time. Raises Conflict if it's taken."""
+        """Return a name for a new snapshot: `requested`, or else the current time.
+
+        Raises InvalidArgument if `requested` is invalid, and Conflict if it is taken.
+        """
         if not asked:
             asked = format_time(gotime.now_ns())
             names = (f"{asked}.{number}" if number else asked for number in range(1000))
@@ -171,8 +174,8 @@ class VolumeSnapshots:
     def roll_back(self, name: str, draft: Path) -> None:
         """Give the volume the content of a synced draft, which is a copy of the snapshot `name`.
 
-        The current content becomes `before-rollback`, unless this very rollback put it there: a
-        command that is repeated after a kill mustn't cost the data that it saved at first.
+        The current content becomes `before-rollback`, unless the same rollback has just put it
+        there: repeating a killed command must not lose the data that its first run saved.
         """
         kept = self._root / BEFORE_ROLLBACK
         data = self._volume.mountpoint
@@ -188,17 +191,20 @@ class VolumeSnapshots:
         else:
             draft.rename(kept)
         fsync_dir(self._root)
-        self.exchange(kept)  # the commit point: the replaced content never is in a draft
+        self.exchange(kept)  # the commit point: the replaced content is never in a draft
         os.utime(kept, ns=(gotime.now_ns(),) * 2)
 
     def undo_roll_back(self) -> None:
-        """Restore the content that the last rollback replaced; needs no disk space."""
+        """Restore the content that the last rollback replaced, and delete the current content.
+
+        Needs no disk space.
+        """
         kept = self._root / BEFORE_ROLLBACK
         self.exchange(kept)
         remove_folder(kept)
 
     def exchange(self, draft: Path) -> None:
-        """Swap the volume's content with that of a synced draft, in one step."""
+        """Swap the volume's content with that of a synced draft, atomically."""
         self._volume.mountpoint.mkdir(exist_ok=True)
         libc.exchange(libc.AT_FDCWD, str(draft / DATA), libc.AT_FDCWD, str(self._volume.mountpoint))
         fsync_dir(self._volume.mountpoint.parent)

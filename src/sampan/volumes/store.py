@@ -4,7 +4,7 @@ On disk::
 
     <root>/<name>/_data        what containers see
     <root>/<name>/_snapshots   see snapshots.py
-    <root>/.removed/<name>     of one that is just being removed, or made from a draft
+    <root>/.removed/<name>     a volume that is being removed, or created from a draft
     <root>/.removed/.<random>  a draft
     <root>/.trash/             see engine/trash/store.py
     documents of kind "volume" name, driver, options, labels, time of creation, owner
@@ -13,12 +13,13 @@ The directory is made before the document is committed and removed after it is g
 that is listed always has its data. Removal renames it first, so that a crash never leaks a
 removed volume's data into the next volume of that name. A pre-existing directory is adopted.
 
-An anonymous volume made for a container has that one's id as its `owner`, from before the container
-is committed until it is removed without its volumes (`disown`). So a volume whose owner isn't there
-is what a crash left of a creation or a removal: `sweep` removes it, and nothing else.
+An anonymous volume made for a container has the container's ID as its `owner`, from before the
+container is committed until it is removed without its volumes (`disown`). So a volume whose owner
+doesn't exist is left over from a crash during creation or removal: `sweep` removes it, and nothing
+else.
 
-All methods block; callers run them through `Workers`. Each volume has a lock of its own, as it may
-lie on a server that doesn't answer, and a copy may take minutes; the global lock is for documents.
+All methods block; callers run them through `Workers`. Each volume has its own lock, because its
+file server may be unresponsive and a copy may take minutes; the global lock is for documents.
 """
 
 import logging
@@ -89,7 +90,7 @@ class VolumeStore:
         labels: Mapping[str, str] | None = None,
         owner: str = "",
     ) -> tuple[LocalVolume, bool]:
-        """Return the named volume, made if needed, and whether it is new.
+        """Return the named volume, creating it if needed, and whether it is new.
 
         Without a name it is anonymous, and belongs to the container `owner`.
 
@@ -149,9 +150,10 @@ class VolumeStore:
         ]
 
     def remove(self, name: str, keep_at: Path | None = None) -> bool:
-        """Forget the volume, and delete its data or move its directory to `keep_at`.
+        """Unmount and unregister the volume; delete its data, or move its directory to `keep_at`.
 
-        Returns whether the directory was kept. Raises NoSuchVolume.
+        Returns whether the directory was kept; if the move fails, the data is deleted. Raises
+        NoSuchVolume.
         """
         with self._get_lock(name):
             volume = self.get(name)
@@ -179,7 +181,8 @@ class VolumeStore:
     def adopt(self, volume: LocalVolume, folder: Path) -> None:
         """Commit a volume, then move its directory `folder` into place. Raises Conflict.
 
-        After a crash in between, `sweep` moves a draft, and the trash its own.
+        After a crash in between, `sweep` completes the move of a draft, and the trash completes the
+        move of a trashed volume.
         """
         check_name(volume.name)
         document = _Document(
@@ -214,7 +217,7 @@ class VolumeStore:
         return draft
 
     def check_free(self, name: str) -> None:
-        """Raise Conflict if a volume has the name, or a directory that somebody put there."""
+        """Raise Conflict if a volume or an unmanaged directory already has the name."""
         if self.find(name) is not None:
             raise Conflict(f"a volume {name} exists")
         if os.path.lexists(self._root / name):
@@ -242,7 +245,7 @@ class VolumeStore:
         return aside
 
     def _put_back(self, aside: Path, name: str) -> None:
-        """Move a volume's directory that was set aside back, unless its place is taken."""
+        """Move a volume's directory that was set aside back, unless the path is taken."""
         folder = self._root / name
         if aside != folder and not folder.exists():
             aside.rename(folder)
@@ -266,12 +269,15 @@ class VolumeStore:
         return volume
 
     def rename(self, name: str, new: str, *, keeps_labels: bool = True) -> None:
-        """Rename a volume. Raises NoSuchVolume, and Conflict if the new name is taken."""
+        """Rename a volume, which also makes an anonymous volume a named one without an owner.
+
+        Raises NoSuchVolume, and Conflict if the new name is taken.
+        """
         with self._get_lock(new), self._lock:
             document = self._find_document(name)
             if document is None:
                 raise NoSuchVolume(name)
-            if not (self._root / name).exists():  # a crash came in between: it has a new name
+            if not (self._root / name).exists():  # an interrupted rename has already moved it
                 self._documents.remove(name)
                 return
             self.check_free(new)
@@ -341,7 +347,8 @@ class VolumeStore:
     def usage_bytes(self, volume: LocalVolume) -> int:
         """Return the disk space of the volume's content and snapshots, as `du` counts it.
 
-        A volume with options takes none here, and its server may not answer: it isn't measured.
+        Returns 0 for a volume with options: it uses no space here, and its server may be
+        unresponsive.
         """
         folders = () if volume.options else ("_data", "_snapshots")
         return sum(

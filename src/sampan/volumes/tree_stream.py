@@ -41,7 +41,7 @@ Signatures = dict[str, int]
 
 
 class TreeSender:
-    """One pass over the tree below `root`; `known` has the signatures of the earlier pass."""
+    """One pass over the tree below `root`; `base_signatures` are from the previous pass."""
 
     def __init__(self, root: Path, known: Mapping[str, int]) -> None:
         self._root = root
@@ -158,7 +158,7 @@ class _Data:
         self._runs = list(reversed(runs))
 
     def read(self, size: int, /) -> bytes:
-        """Return the next bytes, or zeros where the file was cut off meanwhile."""
+        """Return the next bytes, or zeros where the file was truncated meanwhile."""
         while self._runs:
             offset, length = self._runs.pop()
             if not length:
@@ -217,7 +217,7 @@ class TruncatedStream(DataLoss):
 
 
 def read_tree(source: Readable, target: Path, before: Path | None) -> None:
-    """Fill the empty directory `target`, hard-linking unchanged files from `before`.
+    """Fill the empty directory `target`, hard-linking unchanged files from `base`.
 
     Raises TruncatedStream, CorruptTar, InvalidArgument, OSError.
     """
@@ -243,7 +243,7 @@ def read_tree(source: Readable, target: Path, before: Path | None) -> None:
 
 
 def _share(extractor: Extractor, name: str, earlier: Directories | None) -> None:
-    """Take the unchanged file `name` from the earlier copy; raise TruncatedStream without one."""
+    """Hard-link the unchanged file from the base copy. Raises TruncatedStream without a base."""
     if earlier is None:
         raise TruncatedStream
     earlier.trim()

@@ -32,7 +32,7 @@ _HARMLESS = (
     *("ExtraHosts", "Sysctls", "Runtime", "Dns", "DnsOptions", "DnsSearch"),
 )
 _SYSTEM_FILES = ("/etc/localtime", "/etc/timezone")
-_FIRST_TO_BE_KILLED = 1000  # when the machine runs out of memory
+_FIRST_TO_BE_KILLED = 1000  # copies are killed first when the host runs out of memory
 
 
 def name_copy(name: str) -> str:
@@ -84,6 +84,7 @@ def define_network(name: str, index: BackupIndex) -> NetworkCreate:
 
 
 def _find_network(copy: str, index: BackupIndex) -> NetworkCreate | None:
+    """Return the saved network whose test copy has this name, if any."""
     return next((old for old in index.definitions.Networks if name_copy(old.Name) == copy), None)
 
 
@@ -138,6 +139,7 @@ def _copy_endpoints(
 
 
 def _copy_mount(old: ResolvedMount, index: BackupIndex, sources: dict[str, str]) -> wire.Mount:
+    """Return a copy's mount, with saved data replaced by the restored tree from `sources`."""
     mount = wire.Mount(Type=old.Type, Target=old.Destination, ReadOnly=not old.RW)
     if old.ImageId:
         options = wire.MountImageOptions(Subpath=old.Subpath)

@@ -56,7 +56,10 @@ class CopyEvidence(Struct, frozen=True):
 
 
 def plan_requirements(client: Client, old: ContainerDefinition) -> ReadinessRequirements:
-    """Return what the existing copy of `old` must do. Sends requests to the running original."""
+    """Return the readiness requirements of the container's copy, which must already exist.
+
+    Sends probes to the original if it is running.
+    """
     config = _inspect(client, name_copy(old.Name)).Config  # includes the image's exposed ports
     host = old.Request.HostConfig
     labels = read_labels(old.Request.Labels)
@@ -81,7 +84,7 @@ def plan_requirements(client: Client, old: ContainerDefinition) -> ReadinessRequ
 def check_copy(
     client: Client, old: ContainerDefinition, requirements: ReadinessRequirements
 ) -> Readiness:
-    """Check the copy of `old` once. A probe may take ten seconds."""
+    """Check the readiness of the container's copy once. A probe may take ten seconds."""
     copy = _inspect(client, name_copy(old.Name))
     health = copy.State.Health.Status if copy.State.Health else ""
     target = ProbeTarget(copy.State.Pid, _find_address(copy, old), health)
@@ -89,6 +92,7 @@ def check_copy(
 
 
 def _select_answered(address: ProbeAddress, routes: list[CheckedRoute]) -> list[CheckedRoute]:
+    """Probe the routes at `address`, and return the probes that a copy must pass."""
     return select_probes(routes, _run(lambda workers: probe_baseline(address, routes, workers)))
 
 
@@ -105,7 +109,7 @@ def _find_running(client: Client, name: str) -> _Inspected | None:
 
 
 def _find_address(container: _Inspected, old: ContainerDefinition) -> ProbeAddress:
-    """Return where to probe `old` or its copy."""
+    """Return the address at which to probe the original container or its copy."""
     netns = f"/proc/{container.State.Pid}/ns/net"
     # On the host's network the proxy connects to loopback, so the program may listen only there.
     if old.Request.HostConfig.NetworkMode != HOST:

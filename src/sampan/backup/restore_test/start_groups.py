@@ -1,6 +1,6 @@
 """Decide which containers a restore test starts together, and which failures are inconclusive.
 
-A start group (`circle`) consists of the backup groups whose running containers share a network or
+A start group consists of the backup groups whose running containers share a network or
 link to one another. This module does no I/O.
 """
 
@@ -45,7 +45,7 @@ def name_service_of(container: ContainerDefinition) -> str:
 
 
 def list_links(container: ContainerDefinition) -> list[tuple[str, str]]:
-    """Return the containers to which one links, each with its alias."""
+    """Return the (name, alias) pairs of the container's links."""
     endpoints = (container.Request.NetworkingConfig.EndpointsConfig or {}).values()
     texts = list(container.Request.HostConfig.Links or ())
     for endpoint in endpoints:
@@ -87,7 +87,7 @@ def _list_ties(container: ContainerDefinition) -> set[str]:
 
 
 def is_declared(container: ContainerDefinition, other: ContainerDefinition) -> bool:
-    """Return whether a container's settings say that it needs the other one."""
+    """Return whether a container depends on `other` by link, network mode or `depends_on`."""
     if other.Name == find_network_owner(container) or other.Name in dict(list_links(container)):
         return True
     labels = container.Request.Labels or {}
@@ -155,7 +155,7 @@ def _checks_outside(container: ContainerDefinition) -> bool:
     hosts = [host for host in _URL_HOST.findall(check) if not host.endswith(".localhost")]
     try:
         return bool(hosts) or any(ip_address(text).is_global for text in _ADDRESS.findall(check))
-    except ValueError:  # a version, perhaps
+    except ValueError:  # not an IP address, perhaps a version number
         return False
 
 

@@ -1,7 +1,7 @@
 """Start the copies of a start group together, and wait until each has a result.
 
 A copy has started when it is healthy, or has run for a while without a health check, and its dump
-works. It is then checked until it is verified (evidence.py) or its time is up. A copy that exits is
+works. It is then checked until it is verified (evidence.py) or times out. A copy that exits is
 started again, as a restart policy would: its neighbours may not have been ready.
 """
 
@@ -34,13 +34,13 @@ from sampan.wire.container_views import StateView
 from sampan.wire.stdcopy import Demultiplexer
 
 _READY_S = 300.0
-_STEADY_S = 3.0  # for which a container without a health check or dump must run
+_STEADY_S = 3.0  # for a container without a health check or dump
 _EXCUSE_S = 10.0  # how long to wait for an unhealthy copy whose dependency is missing
 _STARTS = 3
 _PATIENT_STARTS = 6  # spans half a minute, for a dependency that can't report readiness
 _LOG_LINES = 10
 _NOTHING_TO_CHECK = "runs, but has no health check, dump, open published port or domain"
-_RESERVE_BYTES = 150 << 20  # of the memory, or a twentieth if that is more
+_RESERVE_BYTES = 150 << 20  # or 5% of the total memory if that is more
 
 
 class NoMemoryForCopies(Unavailable):
@@ -80,7 +80,7 @@ class _CopyRun(Struct, kw_only=True):
     saved_bytes: int
     most_starts: int
     starts: int = 0
-    since_s: float = 0.0  # its last start or end
+    since_s: float = 0.0  # the time of its last start or exit
     is_up: bool = False
     is_ready: bool = False
     is_hopeless: bool = False
@@ -98,7 +98,7 @@ class _CopyRun(Struct, kw_only=True):
 
 
 class CopyStarter:
-    """Starts the existing copies of `containers`, in this order. The `absent` ones have none."""
+    """Starts the already created copies of `containers` in order; `absent` peers have no copy."""
 
     def __init__(
         self,
@@ -170,6 +170,7 @@ class CopyStarter:
             self._check(run, state.Health.Status if state.Health else "")
 
     def _start(self, run: _CopyRun) -> None:
+        """Start the copy, counting the attempt. Records a failure in `run` instead of raising."""
         run.starts += 1
         try:
             self._session.client.post(f"/containers/{run.name}/start")
@@ -179,7 +180,10 @@ class CopyStarter:
         run.since_s = time.monotonic()
 
     def _check(self, run: _CopyRun, health: str) -> None:
-        """Record whether a running copy has started and is ready, or never will be."""
+        """Record in `run` whether a running copy has started and is ready, or never will be.
+
+        When a copy first becomes ready, the other copies get their start attempts back.
+        """
         dump = read_labels(run.old.Request.Labels).get(BACKUP_DUMP, "")
         age_s = time.monotonic() - run.since_s
         run.reason = f"not ready after {_READY_S:.0f} s: {health or 'starting'}"
@@ -226,7 +230,7 @@ class CopyStarter:
         chunks = read_dump(session.client, run.name, dump, session.work, session.settings.max_dump)
         try:
             size_bytes = sum(map(len, session.steps.count(chunks, run.saved_bytes)))
-        except (DumpFailed, EngineError) as error:  # it isn't ready, or has just ended
+        except (DumpFailed, EngineError) as error:  # it isn't ready, or has just exited
             run.reason = f"not ready after {_READY_S:.0f} s: {explain(error)}"
             return False
         self._end_s += time.monotonic() - began_s  # the other copies weren't polled meanwhile
@@ -239,6 +243,7 @@ class CopyStarter:
         return not run.is_hopeless
 
     def _describe(self, run: _CopyRun) -> CopyFailure:
+        """Return the copy's failure, with the tail of its log and health check output."""
         state = self._session.read_state(run.name)
         query = [("stdout", "1"), ("stderr", "1"), ("tail", str(_LOG_LINES))]
         log = self._session.client.call("GET", f"/containers/{run.name}/logs", query=query).read()

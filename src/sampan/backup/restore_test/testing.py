@@ -112,7 +112,7 @@ class RestoreTrial:
         started = [old for old in running if not obstacles[old.Name]]
         if not any(map(self._has_data, started)):
             started = []
-        if len(groups) > 1:  # a standalone group's files are counted all the same
+        if len(groups) > 1:  # a single group's files are verified even if memory is short
             check_memory(session.client, started)
         mounted = [index.find_tree(mount.Source) for old in started for mount in old.Mounts]
         own = [tree for group in groups for tree in group.trees]
@@ -194,7 +194,11 @@ class RestoreTrial:
             self.unverified.append(old.Name)
 
     def _report(self, old: ContainerDefinition, failure: CopyFailure | None, excuse: str) -> None:
-        """Report a copy that failed or wasn't started. Only one with data fails the test."""
+        """Report a copy that failed or wasn't started.
+
+        Records a session problem if the copy failed, has data or a dump, and has no
+        `untested_reason`.
+        """
         title = f"container {old.Name}"
         counts = self._has_data(old) or old.Name in self._index.dumps
         if excuse and counts:
@@ -209,7 +213,8 @@ class RestoreTrial:
         for line in failure.lines:
             send(text=f"    {line}")
         if counts and not excuse:
-            # Results are stored and sent, and the label says that nothing of it may be kept.
+            # Results are stored and sent, so omit the log if the label forbids retaining the
+            # container's data.
             is_private = read_labels(old.Request.Labels).get(TRASH) == "false"
             last = "" if is_private else " | ".join(failure.lines[-3:])
             self._session.problems[title] = (

@@ -42,7 +42,7 @@ _FORMER_IDS = f"{COMPOSE}sampan_former_ids"
 
 
 def select_project(index: BackupIndex, project: str) -> None:
-    """Leave in the index only a project's objects, and the volumes and networks that they use.
+    """Reduce the index in place to a project's objects and the volumes and networks they use.
 
     Raises NotFound if the backup has no such project.
     """
@@ -121,7 +121,7 @@ def restore_swarm(session: BackupSession, index: BackupIndex) -> None:
 def check_no_unfinished(
     session: BackupSession, index: BackupIndex, chosen: str, project: str
 ) -> None:
-    """Raise InvalidArgument if this engine's `chosen` backup postdates an unfinished restore's.
+    """Raise InvalidArgument if this engine made the backup after that of an unfinished restore.
 
     Such a backup may contain only empty volumes. With `project`, other projects are ignored.
     """
@@ -148,7 +148,7 @@ def check_no_unfinished(
 
 
 def _is_expected_to_run(container: ContainerDefinition) -> bool:
-    """Return whether the container should run; one that removes itself may be gone unseen."""
+    """Return whether the container should run; a `--rm` container may have finished unseen."""
     return container.Running and not container.Request.HostConfig.AutoRemove
 
 
@@ -169,7 +169,8 @@ class EngineRestorer:
         self._files = FileRestorer(session, index, request, progress)
 
     def restore(self) -> None:
-        """Restore all that the engine lacks, and start the containers that were running.
+        """Restore everything that is missing from the engine, and start the containers that were
+        running.
 
         Raises Conflict if security settings are weaker here, or if data to replace is in use.
         Failures of single objects are recorded as session problems.
@@ -205,6 +206,7 @@ class EngineRestorer:
         return starts
 
     def _list_unstarted(self) -> set[str]:
+        """Return the containers and jobs that recorded restores have yet to start."""
         return {name for record in self._session.read_restores() for name in record.starts}
 
     def _restore_config(self) -> None:
@@ -256,7 +258,8 @@ class EngineRestorer:
     def _create(self, container: ContainerDefinition) -> bool:
         """Create the container unless it exists; return whether it waits for its first start.
 
-        One that Compose has created lacks its secrets and configs until Compose starts it.
+        Loads missing images. A container that Compose has created is left for Compose to start,
+        because it has no secrets and configs until then.
         """
         session = self._session
         name = container.Name
@@ -295,13 +298,16 @@ class EngineRestorer:
         return replace(container, Request=replace(container.Request, Labels=labels))
 
     def _start(self, container: ContainerDefinition) -> None:
-        """Start the container. Raises Conflict if its data or its site's file is missing."""
+        """Start the container, and pause it if it was paused.
+
+        Raises Conflict if its data or its site's file is missing.
+        """
         session = self._session
         name = container.Name
         if missing := self._find_missing(container.Mounts):
             problem = f"not started, since the data of {missing} is missing"
             is_absent = missing.startswith("/") and not os.path.lexists(missing)
-            if is_absent and missing not in session.problems:  # else it failed to come back
+            if is_absent and missing not in session.problems:  # otherwise its restore failed
                 problem += f" (if it may be empty: mkdir -p {missing}; sampan start {name})"
             raise Conflict(problem)
         folder = self._engine.server.domains_folder

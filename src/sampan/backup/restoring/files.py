@@ -35,7 +35,7 @@ _CONFLICT = 409
 
 
 class FileRestorer:
-    """Restores trees. `verdicts` maps each saved path to whether its data is now in place."""
+    """Restores trees. `has_data_by_path` says whether each saved path now has its data."""
 
     def __init__(
         self,
@@ -76,8 +76,8 @@ class FileRestorer:
     def restore_trees(self, trees: Sequence[SavedTree]) -> None:
         """Restore the trees that have no data here, or all trees with `replace`.
 
-        If a tree is kept or fails, its nested trees are tried. Updates `verdicts`, and records
-        failures as session problems under the tree's title.
+        If a tree is kept or fails, its nested trees are tried. Updates `has_data_by_path`, and
+        records failures as session problems under the tree's title.
         """
         session = self._session
         wanted = []
@@ -140,7 +140,7 @@ class FileRestorer:
                 self._claimed.difference_update(paths)
 
     def _is_wanted(self, tree: SavedTree) -> bool:
-        """Return whether to restore the tree. Raises Conflict if it is kept but lacks its data."""
+        """Return whether to restore the tree. Raises Conflict as `_should_keep` does."""
         target = self._locate(tree)
         if not target.exists() or self._can_replace(tree, target):
             return True
@@ -170,7 +170,7 @@ class FileRestorer:
         return (here.entries, here.size_bytes) == self._measure(tree)
 
     def _measure(self, tree: SavedTree) -> tuple[int, int]:
-        """Return a saved tree's entries and bytes. The first release didn't note them."""
+        """Return a saved tree's entries and bytes. A version 1 index doesn't have them."""
         if self._index.version > 1:
             return tree.entries, tree.size_bytes
         files = list_files(self._session.restic, tree, is_recursive=True)
@@ -196,7 +196,10 @@ class FileRestorer:
         return bool(self._session.client.get("/backups/users", [("path", str(target))]))
 
     def _fetch(self, wanted: Sequence[tuple[SavedTree, Path]]) -> list[Path]:
-        """Fetch the trees to where no container can change them."""
+        """Fetch the trees to where no container can change them, and return their paths.
+
+        Warns about trees that were incomplete or emptied, or whose disk isn't mounted.
+        """
         for tree, target in wanted:
             self._warn_of_lacks(tree)
             disk = Path(tree.disk or "/")
@@ -206,14 +209,16 @@ class FileRestorer:
         reached = [
             place
             for place in list_mounted(engine, engine.users, is_written=True)
-            if not any(is_within(path, [place]) for path in self._claimed)  # its writers are barred
+            # A claim blocks its writers.
+            if not any(is_within(path, [place]) for path in self._claimed)
         ]
         return fetch_trees(self._session, wanted, reached)
 
     def _fetch_alone(self, saved: SavedTree, target: Path) -> Path:
-        """Fetch a file or directory without its neighbours.
+        """Fetch a single file or directory for `target`, and return its staged path.
 
-        Raises Conflict for an SQLite database that has a log at the target.
+        For an SQLite database, raises Conflict if the target has a log, and records a problem if
+        the backup has one.
         """
         [place] = self._fetch([(saved, target)])
         if sqlite_logs.is_database(place):
@@ -242,7 +247,7 @@ class FileRestorer:
                 send(warning=f"Warning: {explain_emptied(name, self._index.emptied[name])}")
 
     def _prepare(self, tree: SavedTree, place: Path) -> Path:
-        """Create a fetched tree's volume or its directories, and return its path."""
+        """Create a fetched tree's volume and parent directories, and return its target path."""
         target = self._locate(tree)
         index = self._index
         if tree.volume:
@@ -280,7 +285,7 @@ class FileRestorer:
         self._finish(tree, target)
 
     def _finish(self, tree: SavedTree, target: Path) -> None:
-        """Record and report that a tree is in place."""
+        """Mark a tree as restored and report it; record problems for stale mounts of it."""
         if not tree.engine_file:
             self._progress.mark_done(tree, target)
         is_copy = tree.engine_file and str(target) != tree.path
@@ -298,7 +303,7 @@ class FileRestorer:
         send(text=f"Kept its previous content as {kept}")
 
     def _list_mounted(self, *, is_written: bool = False) -> list[str]:
-        """Return the places that containers mount, on this engine or in the backup."""
+        """Return the paths that containers mount, on this engine or in the backup."""
         engine = locate_data(self._session.client)
         places = list_mounted(engine, engine.users, is_written=is_written)
         for container in self._index.definitions.Containers:
@@ -336,7 +341,7 @@ class FileRestorer:
             raise NotInBackup(request.target) from None
 
     def _restore_whole(self, tree: SavedTree, saved: SavedTree, name: str) -> None:
-        """Restore the `saved` tree in the place of `tree`, which the user knows by `name`.
+        """Restore the `saved` tree to the location of `tree`; `name` is used in errors.
 
         Raises Conflict if the target is in use, or has data that may not be replaced.
         """
@@ -355,8 +360,8 @@ class FileRestorer:
     def _restore_to_path(self, saved: SavedTarget) -> None:
         """Restore to the path of `--as`, or into it if it is a directory, as `cp` does.
 
-        A saved directory's content goes straight into an empty directory, and into one that an
-        earlier restore has made its copy. Raises Conflict if `--replace` could mean either path.
+        A saved directory's content goes straight into an empty directory, or into a copy of it from
+        an earlier restore. Raises Conflict if `--replace` could mean either path.
         """
         part = saved.narrow()
         name = saved.parts[-1] if saved.parts else part.volume or Path(part.path).name
@@ -392,7 +397,7 @@ class FileRestorer:
         return any(not file.path and file.type == "dir" for file in files)
 
     def _restore_part(self, tree: SavedTree, saved: SavedTarget) -> None:
-        """Restore a file or directory in `tree`, with those of its parents that are gone."""
+        """Restore a file or directory in `tree`, together with its missing parent directories."""
         request = self._request
         *folders, name = saved.parts
         target = resolve_saved(str(self._locate(tree).joinpath(*folders))) / name

@@ -1,4 +1,4 @@
-"""The job's side of a stored restore: what is done already, and the marks for each step.
+"""Track the progress of a restore from within the job, so that the restore can be resumed.
 
 The daemon owns the records (engine/backups/restore_store.py). A call here returns once its mark is
 on disk. Data is identified by the names of `RestoreItem`.
@@ -37,22 +37,29 @@ class RestoreProgress:
         item = self.resumed.get(name)
         if item is None or not os.path.lexists(target):
             return False
-        # Without its mark, a replacement is repeated: the old data may have the same time.
+        # Without its mark, a replacement is repeated: the old data may have the same mtime.
         if item.is_done or self._is_replacing:
             return item.is_done
         is_moved = target.lstat().st_mtime_ns == item.staged_mtime_ns
         return is_moved and not os.path.lexists(target / UNFINISHED)
 
     def is_pending(self, name: str) -> bool:
-        """Return whether this restore, or an unfinished earlier one, has planned to write there."""
+        """Return whether this restore, or an unfinished earlier one, plans to write the item."""
         return name in self._list_pending()
 
     def is_reserved(self, name: str) -> bool:
+        """Return whether the volume was empty and unused when a restore blocked it.
+
+        The content of such a volume may be replaced.
+        """
         blocked = [item for record in self._records for item in record.blocked]
         return any(item.name == name and item.is_reserved for item in blocked)
 
     def plan(self, items: list[RestoreItem], starts: Sequence[str] = ()) -> None:
-        """Store what this restore will do. From now on no container starts on the items."""
+        """Store what this restore will do.
+
+        From now on, containers that use the items can't start.
+        """
         self._post("plan", RestorePlan(self._backup, items, list(starts)))
         self._records = self._session.read_restores()
 

@@ -4,8 +4,8 @@
     <folder>/names.json   the listing of each such directory; subdirectory names end in "/"
 
 A copy is brought up to date before the pause and once more in it, so the pause waits for neither
-restic nor the network. Files are cloned where the file system can. Elsewhere only the blocks that
-differ are written, and the disk keeps its reserve. layers.py merges the two passes.
+restic nor the network. Files are reflinked if the file system supports it. Elsewhere only the
+blocks that differ are written, and the disk keeps its reserve. layers.py merges the two passes.
 """
 
 import errno
@@ -34,7 +34,7 @@ _FICLONE = 0x40049409  # <linux/fs.h>
 _BLOCK = 1 << 17  # two blocks fit in the CPU cache
 _BUSY_NS = 600 * 10**9  # a file changed this recently will probably change again
 _SETTLED_NS = 10**9  # a write within this time of the last may not change the timestamps
-_FRESH_S = 10.0  # a copy that is younger needs no update before that in the pause
+_FRESH_S = 10.0  # a younger copy is not updated again until the pause
 
 
 def measure_spare(folder: Path) -> int:
@@ -58,6 +58,7 @@ class FirstScan:
             self.busy[path] = facts.st_blocks * 512
 
     def select_busy(self, tree: SavedTree, least_bytes: int = 0) -> dict[str, int]:
+        """Return the sizes, by path, of the tree's busy files that have at least `min_bytes`."""
         large = [path for path, size_bytes in self.busy.items() if size_bytes >= least_bytes]
         return {path: self.busy[path] for path in large if tree.holds(path)}
 
@@ -67,7 +68,7 @@ def is_cloned(tree: SavedTree, folder: Path) -> bool:
     try:
         with hold_folder(Path(tree.path)) as held:
             return can_clone(held, folder)
-    except OSError:  # it is a file, or no longer what it was
+    except OSError:  # it is a file, or was removed or replaced
         return False
 
 
@@ -108,7 +109,7 @@ class ChangeCopy:
     ) -> None:
         """Sync the copy with the tree's changes since `reading`. Raises NoRoomForFiles.
 
-        With `is_rough`, recently copied entries are skipped.
+        With `skip_recent`, recently copied entries are skipped.
         """
         wanted = self._find_changes(reading, watch)
         for path in sorted(self._copied.keys() - wanted.keys(), reverse=True):
@@ -214,7 +215,7 @@ class ChangeCopy:
                 elif is_file:
                     _copy_file(source, copy, watch)
                 elif stat.S_ISLNK(facts.st_mode):
-                    copy.symlink_to(os.readlink(source))  # noqa: PTH115 - a Path would tidy it
+                    copy.symlink_to(os.readlink(source))  # noqa: PTH115 - a Path would normalize it
                 elif not stat.S_ISDIR(facts.st_mode):
                     os.mknod(copy, facts.st_mode, facts.st_rdev)
                 entry.attributes = read_attributes(source)
@@ -238,7 +239,7 @@ class ChangeCopy:
 
 
 def _can_refresh(old: os.stat_result, new: os.stat_result) -> bool:
-    """Return whether the copy of an entry can be brought up to date in its place."""
+    """Return whether the copy of an entry can be updated in place."""
     if stat.S_ISDIR(old.st_mode) and stat.S_ISDIR(new.st_mode):
         return True
     are_files = stat.S_ISREG(old.st_mode) and stat.S_ISREG(new.st_mode)
@@ -294,7 +295,7 @@ def _write_differences(
 
 
 def _find_data(file: int, position: int, size_bytes: int) -> int:
-    """Return where a file's next data begin, or its size if only a hole follows."""
+    """Return the offset of the next data from `position`, or the size if only a hole follows."""
     try:
         return os.lseek(file, position, os.SEEK_DATA)
     except OSError as error:

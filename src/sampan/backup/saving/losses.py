@@ -39,7 +39,7 @@ class KnownPlace(Struct, frozen=True):
 
 
 class KnownPlaces:
-    """The sources of earlier backups by name, except those the user has confirmed (`settled`)."""
+    """The sources of earlier backups by name, except those that the user has `confirmed`."""
 
     def __init__(
         self,
@@ -92,8 +92,9 @@ class KnownPlaces:
     ) -> dict[str, str]:
         """Return for each path that no container uses any more which of the `backups` has it.
 
-        A path that was deleted together with its containers isn't missed. A Compose file that is
-        gone while its containers exist is: it may have moved, or have been in a CI job's checkout.
+        A path that was deleted together with its containers is omitted. A Compose file that is gone
+        while its containers exist is included: it may have moved, or have been in a CI job's
+        checkout.
         """
         mounted = _list_disks(list_mounts_below(Path("/")), self._list_known_disks())
         left_out = [os.path.realpath(name) for name in excluded if name.startswith("/")]
@@ -134,7 +135,7 @@ class KnownPlaces:
         lacking: Collection[str],
         dropped: Collection[str],
     ) -> None:
-        """Write a new backup's sources to places.json; those in `lacking` keep their old record."""
+        """Write a new backup's sources to places.json; `incomplete` ones keep their record."""
         by_path = _map_trees(trees)
         points = list_mounts_below(Path("/"))
         for source in self._sources:
@@ -148,7 +149,7 @@ class KnownPlaces:
                 known = KnownPlace(disks, tree.entries, bool(tree.has_data), backup, is_passing)
                 self._known[source.name] = known
         names = {source.name for source in self._sources}
-        # A project may come back after `down`, and its disk may not.
+        # Retain records with disks: a project may return after `down` while its disk isn't mounted.
         kept = {name: known for name, known in self._known.items() if name in names or known.disks}
         unused = set(dropped) - names
         kept |= {path: replace(self._known[path], is_dropped=True) for path in unused}
@@ -160,6 +161,6 @@ def _map_trees(trees: Sequence[SavedTree]) -> dict[str, SavedTree]:
 
 
 def _list_disks(points: Collection[str], wanted: set[str]) -> set[str]:
-    """Return the wanted paths at which a file system with data is mounted."""
+    """Return the `candidates` at which a file system with data is mounted."""
     mounted = wanted.intersection(points)
     return {point for point in mounted if find_mount(Path(point)).fstype not in _WITHOUT_DATA}

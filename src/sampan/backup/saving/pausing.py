@@ -1,5 +1,7 @@
-"""Keep the writers of some trees paused. The daemon holds the pause for as long as the request is
-open, so it ends with this process.
+"""Pause the containers that write to some trees.
+
+The daemon holds the pause for as long as the request is open, so the pause ends if this process
+exits.
 """
 
 import os
@@ -28,14 +30,18 @@ class WriterPause(Struct, frozen=True):
     end_s: float
 
     def watch(self) -> None:
-        """Raise Unavailable if the time is up."""
+        """Raise Unavailable if containers are paused and the time limit has passed."""
         if self.has_writers and time.monotonic() > self.end_s:
             raise Unavailable(f"it wasn't read within a pause of {self.limit} (--max-pause)")
 
 
 @contextmanager
 def pause_writers(session: BackupSession, group: SavedGroup) -> Iterator[WriterPause]:
-    """Pause the group's writers. Raises Unavailable if the pause was too long or broken."""
+    """Pause the group's writers for the duration of the block, and report how long that was.
+
+    Updates the mtime of the files that they have memory-mapped. Raises Unavailable if the pause was
+    too long or was interrupted.
+    """
     limit = session.settings.max_pause
     paths = [tree.path for tree in group.trees]
     request = PauseRequest(secrets.token_hex(8), paths, parse_duration_ns(limit) / 1e9)

@@ -1,4 +1,4 @@
-"""Tell what a backup would save, for `backup --dry-run`."""
+"""List what a backup would save, for `backup --dry-run`."""
 
 from collections.abc import Collection
 from pathlib import Path
@@ -27,7 +27,7 @@ def list_plan(
     folder: Path,
     settled: Collection[str],
 ) -> list[dict[str, object]]:
-    """Return a row for each source, and send the warnings. `folder` is that of the backups."""
+    """Return a row for each source, and send the warnings. `folder` is the backup directory."""
     sources = list_sources(engine, settings)
     running = [user for user in engine.users if user.is_running]
     measured = []

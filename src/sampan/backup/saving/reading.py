@@ -1,8 +1,8 @@
 """Save the trees of a backup, each group at a single point in time.
 
 restic first reads all files while the containers run. What has changed meanwhile is copied to the
-local disk, before a short pause of the group's writers and in it, and restic reads the copies
-afterwards (changes.py). Only where they don't fit does restic read the files in the pause.
+local disk, before and during a short pause of the group's writers, and restic reads the copies
+afterwards (changes.py). If the copies don't fit on disk, restic reads the files during the pause.
 
 Large files that will change again are left out of the first pass, and copied during it.
 """
@@ -27,7 +27,7 @@ from sampan.errors import Cancelled, SampanError
 from sampan.volumes.folders import remove_folder
 
 _LARGE_BYTES = 1 << 24  # a busy file of this size is read only once: from its copy
-_MOST_SKIPPED = 200  # each is an argument of restic
+_MOST_SKIPPED = 200  # each is a command-line argument of restic
 _PATIENCE_S = 10.0  # for a restic that makes no progress in a pause
 
 Pause = Callable[[SavedGroup], AbstractContextManager[WriterPause]]
@@ -36,8 +36,8 @@ Pause = Callable[[SavedGroup], AbstractContextManager[WriterPause]]
 class TreeReader:
     """Saves trees and records their snapshots, sizes and errors. `parts` are the new snapshots.
 
-    `written` has the paths of the trees that containers can write to, `running` those of which a
-    writer runs.
+    `written` has the paths of the trees that containers can write to, and `running` those that have
+    a running writer.
     """
 
     def __init__(
@@ -54,7 +54,7 @@ class TreeReader:
         self._pause = pause
         self._written = written
         self._running = running
-        self._reading = ResticReading()  # the first
+        self._reading = ResticReading()
         self._ahead: dict[SavedTree, ChangeCopy] = {}  # begun during the first pass
         self._copies: list[ChangeCopy] = []  # finished, and not read yet
         self.parts: set[str] = set()
@@ -67,7 +67,7 @@ class TreeReader:
         trees = [tree for group in groups for tree in group.trees]
         options = ["--tag=sampan=files", *([f"--parent={parent}"] if parent else [])]
         skipped = self._choose_skipped(trees)
-        # A first backup takes long, and may need the room for its repository.
+        # A first backup takes long, and may need the disk space for its repository.
         with self._copy_ahead(skipped if parent else {}):
             self._reading = self._read(trees, options, skipped=skipped)
         for group in groups:
@@ -85,7 +85,7 @@ class TreeReader:
     def _choose_skipped(self, trees: list[SavedTree]) -> dict[str, SavedTree]:
         """Map the large files that will change again to their trees, as far as their copies fit."""
         work = self._session.work
-        spare_bytes = measure_spare(work) // 2  # the rest is for the changes that nobody foresees
+        spare_bytes = measure_spare(work) // 2  # the rest is for unforeseen changes
         skipped: dict[str, SavedTree] = {}
         for tree in trees:
             busy = self._first.select_busy(tree, _LARGE_BYTES) if tree.path in self._running else {}
@@ -116,14 +116,14 @@ class TreeReader:
                 raise
 
     def _take_copy(self, tree: SavedTree) -> ChangeCopy:
-        """Return the copy that was begun ahead, or else a new one."""
+        """Remove and return the tree's pre-copy, or else create a new copy."""
         if tree in self._ahead:
             return self._ahead.pop(tree)
         name = hash_text(tree.title + tree.engine_file)
         return ChangeCopy(tree, self._session.work / "changes" / name, self._first)
 
     def _is_due(self, tree: SavedTree) -> bool:
-        """Return whether the first pass may differ from what the tree has now."""
+        """Return whether the tree may differ from the first pass. May rescan and update it."""
         is_short = not tree.flaw and self._reading.entries[tree.stored] != tree.entries
         return tree.path in self._written or is_short or rescan(tree)
 
@@ -135,7 +135,7 @@ class TreeReader:
         try:
             self._copy_changes(group, trees)
         except NoRoomForFiles as error:
-            if self._copies or self._ahead:  # free the room of the other groups' copies
+            if self._copies or self._ahead:  # free the space of the other groups' copies
                 while self._ahead:
                     remove_folder(self._ahead.popitem()[1].folder)
                 self._read_copies()
@@ -188,7 +188,7 @@ class TreeReader:
             return
         paths = [str(copy.folder) for copy in copies]
         try:
-            options = ["--tag=sampan=changes", "--force"]  # the copies have no past to compare with
+            options = ["--tag=sampan=changes", "--force"]  # the copies have no parent snapshot
             reading = self._session.restic.save_paths(paths, [], options, self._session.steps.show)
         except SampanError as error:
             for copy in copies:
@@ -214,7 +214,8 @@ class TreeReader:
         reading = self._read(trees, options, pause=pause)
         for tree in trees:
             saved = reading.entries[tree.stored]
-            if saved != tree.entries and not rescan(tree, pause.watch):  # else the host writes
+            # Else a host process writes.
+            if saved != tree.entries and not rescan(tree, pause.watch):
                 _note_short(tree, saved)
             tree.entries = saved
 
@@ -250,6 +251,7 @@ class TreeReader:
 
 
 def _note_short(tree: SavedTree, saved: int) -> None:
+    """Set the tree's entry count to `saved`, and its `flaw` if it has none yet."""
     tree.flaw = tree.flaw or f"restic has saved {saved} of its {tree.entries} files and directories"
     tree.entries = saved
 

@@ -40,7 +40,7 @@ from sampan.lib.units import human_size
 class BackupWriter:
     """Makes one backup. `snapshots` are the repository's existing snapshots.
 
-    `settled` names the sources that the command explicitly includes (losses.py).
+    `confirmed` names the sources that the command explicitly includes (losses.py).
     """
 
     def __init__(
@@ -138,7 +138,10 @@ class BackupWriter:
         return dumps
 
     def _save_dump(self, name: str, container: str, label: str) -> None:
-        """Save a dump and add it to the index; only warn if the container isn't running."""
+        """Save a dump and add it to the index; only warn if the container isn't running.
+
+        An empty dump is recorded as a session problem.
+        """
         self._steps.begin(f"Dumping {name}")
         session = self._session
         session.client.post("/backups/updated", [("container", container)])
@@ -174,6 +177,7 @@ class BackupWriter:
         return images
 
     def _save_image(self, image: str, name: str) -> str:
+        """Save the image's archive as a snapshot, and return the snapshot's ID."""
         self._steps.begin(f"Saving image {name}")
         size_bytes = image_info.Size if (image_info := self._session.find_image(image)) else 0
         archive = self._session.client.call("GET", "/images/get", query=[("names", image)])
@@ -182,7 +186,7 @@ class BackupWriter:
         return self._restic.save_stream("image.tar", chunks, ["sampan=image", *tags]).snapshot
 
     def _save_files(self) -> None:
-        """Save all trees, and note their snapshots, sizes and flaws."""
+        """Save all trees, and record their snapshots, sizes and flaws."""
         index = self._index
         size = human_size(sum(tree.size_bytes for tree in index.trees))
         self._steps.begin(f"Saving {size} of files")
@@ -295,7 +299,10 @@ class BackupWriter:
         return lost
 
     def _commit(self, outcome: JobOutcome) -> ResticSnapshot:
-        """Save the index, and return its snapshot as restic would list it."""
+        """Save the index, which commits the backup, and send a summary.
+
+        Returns the index's snapshot as restic would list it.
+        """
         index = self._index
         problems = self._session.problems
         index.problems = problems

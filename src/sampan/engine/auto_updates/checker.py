@@ -32,13 +32,16 @@ from sampan.registry.resolver import ManifestMissing
 from sampan.store.images import Image, ImageStore
 from sampan.store.metadata import Documents
 
-KEPT_NS = 90 * 86400 * NANOS  # the history of a subject that no longer exists
+KEPT_NS = 90 * 86400 * NANOS  # for the history of a subject that no longer exists
 CHECK = "check"
 INSTALL = "install"
 
 
 class BanCause(StrEnum):
-    """The bans that steer later checks. The values are stored, so they must never be reworded."""
+    """The ban reasons that affect later checks.
+
+    The values are stored, so they must never be reworded.
+    """
 
     NO_PLATFORM = "it has no image for this platform"
     ROLLED_BACK = "it was rolled back"
@@ -58,10 +61,10 @@ class SubjectHistory(msgspec.Struct):
     sightings: list[Sighting] = []
     failures: dict[Digest, str] = {}  # the banned releases, each with the reason
     untagged: Sighting | None = None  # a release whose tag is yet to move
-    begun_ns: int = 0  # of an update whose dependants are yet to be restarted
+    begun_ns: int = 0  # start of an update whose dependants are yet to be restarted
     stopped: set[str] = set()  # the replicas that this update has stopped
     fault: SubjectFault | None = None
-    group: str = ""  # no rename changes it
+    group: str = ""  # unaffected by renames
 
     def list_banned(self, cause: BanCause) -> set[Digest]:
         return {digest for digest, reason in self.failures.items() if reason == cause}
@@ -70,14 +73,17 @@ class SubjectHistory(msgspec.Struct):
 class RegistryAnswer(msgspec.Struct, frozen=True):
     newest: Sighting
     allowed_tags: Collection[str]
-    advice: str  # if the rule matches no other tag
+    advice: str  # a hint for the user if the rule matches no other tag
 
 
 RoundAnswers = dict[object, RegistryAnswer]  # caches registry queries for one round
 
 
 class ReleaseChecker(Collaborator, kw_only=True):
-    """`find_logins` returns the path of the engine's config.json."""
+    """Finds releases, pulls them, and stores each subject's history.
+
+    `find_logins` returns the path of the engine's config.json.
+    """
 
     find_logins: Callable[[], Path]
     projects: ProjectHistories
@@ -138,6 +144,7 @@ class ReleaseChecker(Collaborator, kw_only=True):
                 await self.workers.run(self.documents.remove, old_subject)
 
     async def set_fault(self, watched: Watched, fault: SubjectFault | None) -> None:
+        """Set or clear the subject's error, and save the history if that changed it."""
         history = self.get_history(watched)
         if history.fault != fault:
             history.fault = fault
@@ -171,7 +178,7 @@ class ReleaseChecker(Collaborator, kw_only=True):
         return release, why_not
 
     async def recall(self, watched: Watched) -> tuple[Sighting | None, str]:
-        """Return the next release and why it has to wait, by the earlier checks."""
+        """Return the next release and why it must wait, based on earlier checks."""
         history = self.get_history(watched)
         if not history.sightings:
             return None, "not checked yet"
@@ -184,7 +191,7 @@ class ReleaseChecker(Collaborator, kw_only=True):
         return rules.choose_release(newer, failures, watched.rule.cooldown_ns, gotime.now_ns())
 
     async def _ask_registry(self, watched: Watched, foreign: Collection[Digest]) -> RegistryAnswer:
-        """Ask for the newest release that the rule allows, and whose digest isn't `foreign`."""
+        """Query the newest release that the rule allows, skipping `other_platform` digests."""
         reference = watched.reference
         credentials = await self._read_credentials(reference)
         present = reference.tag or ""
@@ -207,7 +214,7 @@ class ReleaseChecker(Collaborator, kw_only=True):
         return await self.workers.run(read_credentials, self.find_logins(), name.domain)
 
     async def _list_digests(self, watched: Watched, image_id: str) -> set[Digest]:
-        """Return the sighted digests that are known to mean an image."""
+        """Return the sighted digests that resolve locally to the image."""
 
         def means_image(digest: Digest) -> bool:
             named = self.images.find_named(watched.reference.with_digest(digest))
@@ -218,7 +225,10 @@ class ReleaseChecker(Collaborator, kw_only=True):
         return await self.workers.run(lambda: set(filter(means_image, sighted)))
 
     async def heed_rollback(self, watched: Watched) -> None:
-        """Ban the release that the container's last change rolled back, and move the tag back."""
+        """Ban the release that the container's last change rolled back, and move the tag back.
+
+        Also lifts the rollback ban of the running release.
+        """
         container = watched.container
         left_image = self._find_rolled_back(container)
         if left_image is None:
@@ -239,7 +249,7 @@ class ReleaseChecker(Collaborator, kw_only=True):
         await self.save(watched)
 
     def _find_rolled_back(self, container: Container) -> str | None:
-        """Return the image that the container's last change left, if that was a rollback."""
+        """Return the image that the container's last change replaced, if that was a rollback."""
         for change in reversed(self.projects.list_changes(container.history_key)):
             for replaced in change.Replaced:
                 if replaced.Name == container.name or not container.project:  # it may be renamed
@@ -249,6 +259,7 @@ class ReleaseChecker(Collaborator, kw_only=True):
         return None
 
     async def ban(self, members: list[Watched], release: Sighting, reason: str) -> None:
+        """Ban the release for each member, and save their histories."""
         for member in members:
             self.get_history(member).failures[release.digest] = reason
             await self.save(member)

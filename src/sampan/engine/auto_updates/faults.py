@@ -44,7 +44,7 @@ def classify(error: SampanError) -> FaultKind:
 
 
 def is_problem(kind: FaultKind, lasted_s: float) -> bool:
-    """Return whether an error that has lasted so long is an open problem for the owner."""
+    """Return whether an error that has lasted this long is an open problem for the owner."""
     return kind is FaultKind.LASTING or (kind is FaultKind.PASSING and lasted_s >= LASTING_S)
 
 

@@ -1,6 +1,6 @@
 """The webhook by which a hub reports pushes: its address, its secret and its small server.
 
-A delivery only makes the engine ask the registry sooner. Nothing in it chooses an image, so a
+A delivery only makes the engine check the registry sooner. Nothing in it chooses an image, so a
 replayed one is harmless. Address and secret are stored, and the next daemon listens again.
 """
 
@@ -50,7 +50,7 @@ class _Refusal(asyncio.Protocol):
 
 
 class UpdateHook:
-    """`on_push` gets a repository's path, and returns the containers that it concerns."""
+    """The webhook server. `on_push` takes a repository path and returns the affected containers."""
 
     def __init__(
         self,
@@ -70,7 +70,11 @@ class UpdateHook:
         self._changing = asyncio.Lock()
 
     async def enable(self, address: str = "") -> HookSettings:
-        """Listen on `address`, by default the stored one; keep the secret. Raises Unavailable."""
+        """Listen on `address`, by default the stored one, and store the settings.
+
+        Keeps an existing secret. After any failure, listens on the previous address again. Raises
+        Unavailable if the address can't be bound.
+        """
         async with self._changing:
             stored = await self._read_stored()
             wanted = HookSettings(address or stored.address, stored.secret)
@@ -95,6 +99,7 @@ class UpdateHook:
         return HookSettings(DEFAULT_ADDRESS, secrets.token_urlsafe(32))
 
     async def _listen(self, wanted: HookSettings) -> HookSettings:
+        """Start the server, and return the settings with the address that was actually bound."""
         listener = await self._workers.run(self._open_tcp, wanted.address)
         host, port = listener.getsockname()[:2]
         self._listener = await asyncio.get_running_loop().create_server(self._accept, sock=listener)
@@ -121,6 +126,8 @@ class UpdateHook:
             self.close()
 
     def _accept(self) -> asyncio.BaseProtocol:
+        """Return a new connection's handler with a time limit, or reject it if there are too many.
+        """
         if len(self._server.connections) >= MOST_CONNECTIONS:
             return _Refusal()
         handler = self._server()

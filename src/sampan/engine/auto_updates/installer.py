@@ -1,4 +1,4 @@
-"""Turn a new image into the target of a change, and have engine/deploys reach that target.
+"""Install a new image: build the target of a change, and have engine/deploys apply it.
 
 The target has the migrations first, then each running container with the new image, one at a time.
 Dependents with `restart: true` and the jobs that use the old image follow.
@@ -40,7 +40,7 @@ from sampan.wire.projects.deploys import (
 )
 from sampan.wire.projects.replacement import AUTO_UPDATE
 
-MIGRATED_S = 3600.0  # after which the update fails; a migration is never killed
+MIGRATED_S = 3600.0  # the update then fails, but the migration is never killed
 
 
 class MigrationFailed(Conflict):
@@ -67,7 +67,7 @@ class Installer(ContainerVerb, kw_only=True):
         return ProjectReplicas(container.project, self.definitions.list_lasting())
 
     def is_changing(self, container: Container) -> bool:
-        """Return whether a deploy or an update is at work on the container."""
+        """Return whether a deploy or an update is changing the container."""
         return self.deploys.is_changing(container) or bool(
             self.registry.list_counterparts(container.id)
         )
@@ -75,7 +75,9 @@ class Installer(ContainerVerb, kw_only=True):
     async def install(self, due: Sequence[Watched], release: Release) -> None:
         """Update the running containers of one group, after any other change of their project.
 
-        Raises ReplaceFailed or MigrationFailed if the release is bad.
+        Raises ReplaceFailed or MigrationFailed if the release is bad. Raises Unavailable or
+        Conflict if a paused container, a running migration or a stopped dependency prevents the
+        update.
         """
         first = due[0]
         key = first.container.history_key
@@ -131,6 +133,7 @@ class Installer(ContainerVerb, kw_only=True):
         formers: Sequence[ContainerDefinition],
         release: Release,
     ) -> DeployTarget:
+        """Return the target: the services in start order, then restarted dependents, and jobs."""
         replicas: dict[str, list[ContainerDefinition]] = {}
         for former in formers:
             replicas.setdefault(get_service(self.registry.get(former.Id)), []).append(former)
@@ -197,6 +200,7 @@ class Installer(ContainerVerb, kw_only=True):
     async def _make_template(
         self, former: ContainerDefinition, release: Release
     ) -> ContainerTemplate:
+        """Return the container's definition as a template that uses the release's image."""
         request = former.Request
         image = await self.workers.run(self.replacer.creator.images.get, release.image_id)
         declared = image.spec.config.Volumes or {}

@@ -1,6 +1,6 @@
 """Keep Compose from downgrading an automatically updated service to the tag in its file.
 
-The newer version may have migrated the data. An updated container is known by Compose's label,
+The newer version may have migrated the data. An updated container is recognized by Compose's label,
 which still names the file's image. Its tag is stored by service, so that it outlasts a `down`.
 """
 
@@ -53,6 +53,7 @@ class KeptTags(ContainerFeature, kw_only=True):
             self.background.spawn(self._store(key), what=f"store the tag of {key}")
 
     async def _store(self, key: str) -> None:
+        """Write the service's retained tag to the database, or delete it if there is none."""
         async with self._writing:
             if kept := self._kept.get(key):
                 await self.workers.run(self.documents.put, key, msgspec.json.encode(kept))
@@ -60,9 +61,9 @@ class KeptTags(ContainerFeature, kw_only=True):
                 await self.workers.run(self.documents.remove, key)
 
     async def adapt(self, request: CreateRequest) -> tuple[CreateRequest, list[str]]:
-        """Return the request with the image that its service keeps, and any warning.
+        """Return the request with its service's retained image, and any warning.
 
-        Raises Conflict if that image was removed and can't be pulled.
+        Pulls that image if it was removed, and raises Conflict if the pull fails.
         """
         labels = request.Labels or {}
         service = labels.get(SERVICE_LABEL, "")
@@ -72,7 +73,7 @@ class KeptTags(ContainerFeature, kw_only=True):
         try:
             rules = self._list_rules(labels, kept)
             is_kept, text = compare_images(request.Image, kept.image, rules)
-        except InvalidArgument:  # an image's id
+        except InvalidArgument:  # the request names an image by ID
             return request, []
         warnings = [f"service {service} {text}"] if text else []
         if not is_kept:

@@ -23,7 +23,7 @@ from sampan.registry.keychain import Credentials
 from sampan.registry.pages import ListPage, list_tags
 from sampan.registry.resolver import ask_digest, fetch_manifest, translate
 
-ANSWER_S = 180.0  # for a digest or one page of tags, with the pauses between attempts
+ANSWER_S = 180.0  # for a digest or one page of tags, including the delays between retries
 FIRST_PAUSE_S = 60.0  # after a 429 without Retry-After; doubled up to PAUSE_S
 PAUSE_S = 3600.0
 LONGEST_PAUSE_S = 86400.0
@@ -56,7 +56,7 @@ class Releases:
         raise AssertionError("a domain without endpoints")
 
     async def fetch_tags(self, reference: Reference, credentials: Credentials) -> list[str]:
-        """Return all tags of the reference's repository, however long its pages take together."""
+        """Return all tags of the reference's repository. The timeout applies to each page."""
         pages: dict[str, ListPage] = {}
 
         def note(url: str, page: ListPage) -> None:
@@ -87,13 +87,13 @@ class Releases:
             raise translate(error, reference) from error
 
     def note_refusal(self, domain: str, error: ErrorAnswer) -> None:
-        """Pause requests to a registry if its answer was 429."""
+        """Back off from a registry if it responded with 429, unless a backoff is in effect."""
         now_s = self._clock()
         last = self._pauses.get(domain, _Pause())
         if error.status != 429 or now_s < last.end_s:
             return
         length_s = FIRST_PAUSE_S
-        if now_s - last.end_s < 2 * PAUSE_S:  # the registry has refused again soon
+        if now_s - last.end_s < 2 * PAUSE_S:  # rate limited again soon after the last backoff
             length_s = max(length_s, min(2 * last.length_s, PAUSE_S))
         length_s = min(error.retry_after_s or length_s, LONGEST_PAUSE_S)
         self._pauses[domain] = _Pause(now_s + length_s, length_s)

@@ -39,6 +39,7 @@ class Sighting(Struct, frozen=True):
 def parse_rule(labels: Mapping[str, str], tag: str, default_window: str) -> UpdateRule:
     """Parse the labels of a container whose image has `tag`. Raises InvalidArgument."""
     window = labels.get(UPDATE_WINDOW, default_window)
+    # Called only to validate the window.
     is_open(window, 0)
     cooldown_ns = parse_span_ns(COOLDOWN, labels.get(COOLDOWN, "0"))
     return UpdateRule(compile_rule(labels[UPDATE], tag), cooldown_ns, window)
@@ -87,7 +88,7 @@ def note_newest(
 ) -> list[Sighting]:
     """Add the newest release, and drop withdrawn ones: tags not in `tags`, and reverted pushes.
 
-    A cooldown begins again if a wrong clock has dated its beginning in the future.
+    A cooldown restarts if a wrong clock has dated its start in the future.
     """
     now_ns = newest.last_ns
     kept: list[Sighting] = []
@@ -119,7 +120,10 @@ def list_newer(
 def choose_release(
     newer: Sequence[Sighting], failures: Mapping[Digest, str], cooldown_ns: int, now_ns: int
 ) -> tuple[Sighting | None, str]:
-    """Return the release to install now, or else the next one or None, and why not to install."""
+    """Return a release and the reason not to install it, which is "" if it is due now.
+
+    The release is the newest whose cooldown has passed, or else the next candidate, or None.
+    """
     untried = [release for release in newer if release.digest not in failures]
     for release in reversed(untried):
         if not cooldown_ns or release.first_ns + cooldown_ns <= now_ns:

@@ -1,11 +1,11 @@
 """Update the images of containers that have the label `org.sampan.update`.
 
-    ask the registry -> note the sighting -> choose -> pull by digest -> install -> move the tag
+    query the registry -> record sighting -> choose -> pull by digest -> install -> move the tag
 
 The installation is a stored change (engine/deploys). The local tag moves only after the first
 switch, so it never names an image that failed or is still cooling down.
 
-Each group (watched.py) is checked (checker.py) in a task of its own, so that a slow registry delays
+Each group (watched.py) is checked (checker.py) in its own task, so that a slow registry delays
 no others, and gets a release together (installer.py).
 """
 
@@ -73,9 +73,12 @@ class ImageUpdater(ContainerVerb, kw_only=True):
     installer: Installer
     _errors: dict[ContainerId, str] = field(default_factory=dict)  # of the last attempt
     _failing_since_s: dict[str, float] = field(default_factory=dict)  # by subject
-    _pushed: set[str] = field(default_factory=set)  # subjects
-    _active: set[str] = field(default_factory=set)  # groups
-    _updating: set[str] = field(default_factory=set)  # containers' names
+    # Subjects for which a push was reported, and which are checked next.
+    _pushed: set[str] = field(default_factory=set)
+    # Groups that are being checked or updated.
+    _active: set[str] = field(default_factory=set)
+    # Names of the containers that are being updated.
+    _updating: set[str] = field(default_factory=set)
     _loaded: asyncio.Event = field(default_factory=asyncio.Event)
 
     async def run(self) -> None:
@@ -99,7 +102,7 @@ class ImageUpdater(ContainerVerb, kw_only=True):
             await self.checker.save(watched)
 
     async def note_push(self, path: str) -> list[str]:
-        """Check the containers of a repository at once, or as their window opens; return them."""
+        """Check a repository's containers now or when their window opens; return their names."""
         await self._loaded.wait()
         users = [watched for watched in self._list_watched() if watched.reference.path == path]
         self._pushed.update(watched.subject for watched in users)
@@ -111,7 +114,7 @@ class ImageUpdater(ContainerVerb, kw_only=True):
 
         async def look() -> None:
             await self._loaded.wait()
-            with suppress(SampanError):  # the next check tells
+            with suppress(SampanError):  # the next check reports the error
                 await self.checker.heed_rollback(self._watch(container))
 
         self.background.spawn(look(), what=f"look for a rollback of {container.name}")
@@ -145,7 +148,8 @@ class ImageUpdater(ContainerVerb, kw_only=True):
     async def list_statuses(self, *, asks: bool = True) -> list[UpdateRow]:
         """Return the update status of each labelled container.
 
-        With `asks`, queries the registries and stores the results; otherwise uses the last results.
+        With `query_registries`, queries the registries and stores the results; otherwise uses the
+        last results.
         """
         await self._loaded.wait()
         answers: RoundAnswers | None = {} if asks else None
@@ -178,6 +182,7 @@ class ImageUpdater(ContainerVerb, kw_only=True):
         return row(shown, status or self._explain_wait(watched) or self._explain_due(watched))
 
     async def _recall(self, watched: Watched) -> tuple[Sighting | None, str]:
+        """Return the next release and the status text from earlier checks, without a query."""
         release, status = await self.checker.recall(watched)
         if release:
             return release, status
@@ -187,6 +192,7 @@ class ImageUpdater(ContainerVerb, kw_only=True):
         return None, f"error: {fault.message}" if fault else status
 
     def _explain_due(self, watched: Watched) -> str:
+        """Return the status text for a container that only waits for its next check."""
         due_ns = self.checker.get_history(watched).checked_ns + self.settings().interval_ns
         minutes = max(0, due_ns - gotime.now_ns()) // (60 * NANOS) + 1
         error = self._errors.get(watched.container.id)
@@ -212,6 +218,7 @@ class ImageUpdater(ContainerVerb, kw_only=True):
         return [container for container in self.registry.list() if container.request]
 
     def _list_watched(self) -> list[Watched]:
+        """Return the labelled containers that can be updated, and record the others' errors."""
         watched = []
         for container in self._list_labelled():
             try:
@@ -230,7 +237,7 @@ class ImageUpdater(ContainerVerb, kw_only=True):
         busy = set(self._active)
         for watched in self._list_watched():
             if self.installer.is_changing(watched.container):
-                busy.add(watched.group)  # a client updates it, or an earlier daemon began to
+                busy.add(watched.group)  # updated by a client or an earlier daemon
             elif not self._explain_wait(watched):
                 groups.setdefault(watched.group, []).append(watched)
         for group, members in groups.items():
@@ -284,7 +291,8 @@ class ImageUpdater(ContainerVerb, kw_only=True):
         return release, why_not
 
     async def _finish(self, members: list[Watched]) -> None:
-        """Record that the group's update has ended, so that its window and interval apply again."""
+        """Record that the group's update has finished, so that its window and interval apply again.
+        """
         for member in members:
             history = self.checker.get_history(member)
             if history.begun_ns:
@@ -337,7 +345,11 @@ class ImageUpdater(ContainerVerb, kw_only=True):
     # --- one release ------------------------------------------------------------------------------
 
     async def _update(self, members: list[Watched], release: Sighting) -> None:
-        """Pull a release and install it; ban it if it is bad."""
+        """Pull a release and install it.
+
+        Bans a release that has no image for this platform. If the installation fails, bans the
+        release unless the disk was full, publishes `auto_update_failed`, and re-raises.
+        """
         names = {member.container.name for member in members}
         self._updating.update(names)
         try:
@@ -358,7 +370,10 @@ class ImageUpdater(ContainerVerb, kw_only=True):
             self._updating.difference_update(names)
 
     async def _install(self, members: list[Watched], release: Sighting, image_id: Digest) -> None:
-        # Only the index may have changed, and the pull may have outlasted the window.
+        """Record the pending update in the histories, and install it for the members that are due.
+        """
+        # A new digest may have the same image for this platform, and the pull may have outlasted
+        # the window.
         due = [
             member
             for member in members

@@ -1,4 +1,4 @@
-"""Tell where the engine's data is, and how well the backups cover it, without calling restic."""
+"""Report where the engine's data is, and how well the backups cover it, without calling restic."""
 
 import shlex
 from collections.abc import Callable
@@ -61,7 +61,7 @@ class BackupStatus(Struct, frozen=True):
     runs: list[BackupRun]
     unsaved: list[UnsavedData]
     is_known: bool = True
-    repository: str = ""  # without a login
+    repository: str = ""  # without credentials
 
 
 class BackupCoverage(Collaborator, kw_only=True):
@@ -128,7 +128,7 @@ class BackupCoverage(Collaborator, kw_only=True):
         return advice
 
     async def describe(self) -> BackupStatus:
-        """Return the status. This looks at each bind mount's source, but walks no tree.
+        """Return the status. Inspects each bind mount's source, but walks no tree.
 
         Raises Unavailable if a mounted directory doesn't respond.
         """
@@ -186,6 +186,7 @@ def _describe_user(container: Container) -> DataUser:
 
 
 def _add_places(user: DataUser, uses: Uses) -> DataUser:
+    """Return a copy of `user` with the paths that it writes and reads."""
     written = [name_path(use.place.path) for use in uses if use.is_writable]
     read = [name_path(use.place.path) for use in uses if not use.is_writable]
     return replace(user, written=written, read=read)

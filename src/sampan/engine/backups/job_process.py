@@ -24,6 +24,7 @@ def encode_line(**message: object) -> bytes:
 
 
 def find_outcome(line: bytes) -> JobOutcome | None:
+    """Return the outcome in a job's output line, or None if it is another kind of line."""
     if not line.startswith(b'{"outcome":'):
         return None
     return msgspec.json.decode(line, type=dict[str, JobOutcome])["outcome"]
@@ -32,7 +33,11 @@ def find_outcome(line: bytes) -> JobOutcome | None:
 async def run_job(
     folder: Path, address: Path, kind: JobKind, request: BackupRequest
 ) -> AsyncGenerator[bytes, None]:
-    """Yield the lines of a job, the last of which is an outcome. Closing this kills the job."""
+    """Start a job process and yield its lines, the last of which is always an outcome.
+
+    `log` lines go to the daemon's log instead. Closing the generator kills the job's process group.
+    Raises OSError if the process can't be started.
+    """
     command = ["-P", "-m", "sampan.backup.job", kind, str(folder), str(address)]
     pipe = asyncio.subprocess.PIPE
     process = await asyncio.create_subprocess_exec(

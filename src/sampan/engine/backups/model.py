@@ -4,12 +4,12 @@
     settings.json   repository, key and schedule; jobs write it
     state.json      the next due time and the past results; the daemon writes it
     restores.json   the unfinished restores, if there are any; the daemon writes it
-    places.json     the disks and sizes that the saved places had; jobs write it
+    places.json     the disks and sizes of the saved sources; jobs write it
     new-key         a key that wasn't shown yet
     cache/          restic's
-    replaced/       files that a restore has put aside
+    replaced/       files that a restore has replaced
     daemon.json     a restored copy
-    work/           exists while a job runs, and until its remains are removed
+    work/           exists while a job runs, and until its leftovers are removed
 """
 
 from pathlib import Path
@@ -24,7 +24,7 @@ Stored = TypeVar("Stored")
 JobKind = Literal["save", "restore", "test", "list", "files", "dump", "plan", "recall", "clean"]
 RunResult = Literal["complete", "incomplete", "passed", "failed", "missed", "cancelled"]
 
-BESIDE_OTHERS = ("list", "files", "dump", "plan", "recall")  # the jobs that change nothing
+BESIDE_OTHERS = ("list", "files", "dump", "plan", "recall")  # these may run alongside other jobs
 
 # Files and directories below the data root that every backup saves. A restore of the whole engine
 # writes those that are missing before any container starts, and ends with the event `restore` or
@@ -62,7 +62,7 @@ class ServerSetup(Struct, frozen=True):
 class BackupRequest(Struct, frozen=True, kw_only=True):
     """A job's arguments. `settings` has the fields of `BackupSettings` that the user has given.
 
-    A client asks for `progress`, since older ones can't read such lines.
+    A client must opt in to `progress`, because older clients can't read such lines.
     """
 
     settings: dict[str, str | list[str] | dict[str, str]] = {}
@@ -89,9 +89,9 @@ class PauseRequest(Struct, frozen=True):
 class JobOutcome(Struct, frozen=True, kw_only=True):
     """A job's last message. The job has failed if there is an `error`.
 
-    With `is_refusal` the request was invalid and nothing was tried. A new backup tells the volumes
-    and paths that it has `saved`, why others are `unsaved`, and whether it `is_complete`.
-    A `recall` tells the same of the last backup, and when the last complete one was made.
+    With `is_refusal` the request was invalid and nothing was tried. A new backup reports the
+    volumes and paths that it has `saved`, why others are `unsaved`, and whether it `is_complete`. A
+    `recall` job reports what the last backup saved, and when the last complete backup was made.
     """
 
     backup: str = ""
@@ -110,7 +110,7 @@ class JobOutcome(Struct, frozen=True, kw_only=True):
 
 
 class BackupRun(Struct, frozen=True):
-    """A backup (`kind` "save") or restore test ("test") that has ended, and why it went wrong."""
+    """A backup (`kind` "save") or restore test ("test") that has finished, and why it failed."""
 
     kind: str
     result: RunResult

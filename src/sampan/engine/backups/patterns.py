@@ -1,7 +1,7 @@
 """The patterns of `--exclude`. Pure.
 
 `*` and `?` match within a name, and `**` matches any number of directories. A pattern that doesn't
-begin with a slash matches at any depth. What matches is left out with all that is in it.
+begin with a slash matches at any depth. A matching directory is excluded with all its content.
 """
 
 import re
@@ -16,7 +16,7 @@ def is_pattern(text: str) -> bool:
 
 
 def narrow_pattern(pattern: str, root: str) -> set[str]:
-    """Return the patterns that match the same paths, but from `root` on; "" is `root` itself."""
+    """Return the patterns that match the same paths, relative to `root`; "" is `root` itself."""
     if not pattern.startswith("/"):
         return {f"{_ANY_FOLDERS}/{pattern.removeprefix(f'{_ANY_FOLDERS}/')}"}
     rests = {tuple(pattern.strip("/").split("/"))}
@@ -35,7 +35,7 @@ def _step(rest: tuple[str, ...], name: str) -> list[tuple[str, ...]]:
 
 
 def is_matched(end: str, patterns: Iterable[str]) -> bool:
-    """Return whether one of a root's narrowed patterns matches the `end` of a path below it."""
+    """Return whether one of a root's narrowed patterns matches a path's `suffix` below it."""
     return bool(end) and any(_compile(pattern).fullmatch(end) for pattern in patterns)
 
 

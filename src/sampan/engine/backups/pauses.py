@@ -32,7 +32,7 @@ class BackupPauses(Pauser, kw_only=True):
             async with self.claims.hold_still(places, ids) as hold:
                 self._holds[wanted.name] = hold
                 yield msgspec.json.encode(list(hold.pids.values())) + b"\n"
-                await asyncio.sleep(wanted.limit_s)  # a job that hangs can't end it
+                await asyncio.sleep(wanted.limit_s)  # enforced here, in case the job hangs
                 if ids or await self.claims.users.list_possible_writers(places):
                     hold.broken = "it wasn't read in time (--max-pause)"
             await asyncio.Event().wait()
@@ -52,7 +52,7 @@ class BackupPauses(Pauser, kw_only=True):
             await asyncio.Event().wait()
 
     async def keep_volumes(self, names: Sequence[str]) -> AsyncGenerator[bytes, None]:
-        """Yield a line, and let nobody remove these volumes until the generator is closed."""
+        """Yield a line, and protect these volumes from removal until the generator is closed."""
         with ExitStack() as held:
             for name in names:
                 held.enter_context(self.volumes.held(name))

@@ -1,7 +1,7 @@
 """Find the files that a container depends on without mounting them: its project's and its site's.
 
-`sampan compose` notes in a label the files that it has read. Other clients name only the Compose
-files, so the words of these are searched for more. The functions block.
+`sampan compose` records in a label the files that it has read. Other clients list only the Compose
+files, so those are searched for references to more files. The functions block.
 """
 
 # ruff: noqa: PTH113, PTH114 - unlike those of pathlib, these tests never raise
@@ -61,7 +61,7 @@ class ProjectFileFinder:
         return sorted(file for file in files if file.startswith("/") and os.path.isfile(file))
 
     def _search(self, first: str, project: str) -> set[str]:
-        """Return a Compose file, the files that it names, and so on for other Compose files."""
+        """Return a Compose file, and the files that it references, recursively."""
         files = {first}
         pending = [(first, project)]
         while pending:
@@ -79,6 +79,7 @@ class ProjectFileFinder:
 
 
 def _read_text(file: str) -> str:
+    """Return the file's text; "" if it is unreadable, too large or not a regular file."""
     with suppress(OSError, NotText):  # the backup reports a file that it can't read
         if os.path.isfile(file) and Path(file).stat().st_size <= _MOST_BYTES:
             content = Path(file).read_bytes()
@@ -89,7 +90,7 @@ def _read_text(file: str) -> str:
 
 
 def _list_named(text: str, folder: str) -> set[str]:
-    """Return `.env` and the files that the text's words name. Any value may fill a variable."""
+    """Return `.env` and the existing files that the text mentions; variables match any value."""
     named = set()
     for word in {".env", *_WORD.findall(_VARIABLE.sub("\0", text))}:
         if word.startswith("/") and not (word.endswith(".env") or _lies_in(word, [folder])):

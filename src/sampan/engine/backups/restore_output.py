@@ -9,7 +9,7 @@ from sampan.engine.backups.job_process import find_outcome
 class RestoreOutput:
     def __init__(self) -> None:
         self._lines: list[bytes] = []  # for clients that attach later
-        self._queues: dict[asyncio.Queue[bytes], bool] = {}  # with whether each takes progress
+        self._queues: dict[asyncio.Queue[bytes], bool] = {}  # the value: whether it wants progress
 
     @property
     def has_client(self) -> bool:

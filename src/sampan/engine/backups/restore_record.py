@@ -6,8 +6,8 @@
                  '---------+---> aborted
 
 A running restore is resumed by the next daemon. A running or failed restore keeps containers from
-starting on its pending data. A failed or aborted restore is an open problem until nothing of it is
-outstanding. At most one restore is running. Only `read_restores` and `write_restores` do I/O.
+starting on its pending data. A failed or aborted restore is an open problem until none of its work
+is outstanding. At most one restore is running. Only `read_restores` and `write_restores` do I/O.
 """
 
 from collections.abc import Mapping, Sequence
@@ -71,7 +71,7 @@ class RestoreRecord(Struct, frozen=True, kw_only=True):
     backup: str = ""  # empty until the plan is stored
     items: list[RestoreItem] = []
     starts: dict[str, str] = {}  # what has yet to start, with its id once it is created
-    resumes: int = 0  # since the last item was done
+    resumes: int = 0  # attempts since the last item was done
     unseen_error: str = ""  # a failure that no client has received
     is_migrated: bool = False  # its request and its items are unknown
 
@@ -180,7 +180,7 @@ def update_starts(record: RestoreRecord, unstarted: Mapping[str, str | None]) ->
 
 
 def mark_ended(record: RestoreRecord, state: RestoreState, unseen_error: str = "") -> RestoreRecord:
-    """End a restore, and erase its credentials.
+    """Return the record as failed or aborted, with its credentials erased.
 
     A single volume or path is replaced in one step. If that step hasn't begun and the user knows
     of the failure, nothing has changed, and nothing remains outstanding.
@@ -193,7 +193,7 @@ def mark_ended(record: RestoreRecord, state: RestoreState, unseen_error: str = "
 
 
 def hand_over(earlier: RestoreRecord, later: RestoreRecord) -> RestoreRecord:
-    """Remove from an earlier restore what a later one, which has just ended, now accounts for."""
+    """Return the earlier restore without the work that the just finished `later` one covers."""
     if not later.backup:
         return earlier
     taken = {item.name for item in later.pending}

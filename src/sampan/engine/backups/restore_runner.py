@@ -1,7 +1,7 @@
 """Run a restore in a task of the daemon, which clients only follow.
 
-A new restore and a resumed one take the same path: store the attempt, run the job, store the end.
-The job reads the record, and skips what is done (backup/restoring/progress.py).
+A new restore and a resumed one take the same path: store the attempt, run the job, store the
+result. The job reads the record, and skips what is done (backup/restoring/progress.py).
 """
 
 import asyncio
@@ -81,7 +81,7 @@ class RestoreRunner(Collaborator, kw_only=True):
         return self._attempt.output.follow(with_progress=request.progress)
 
     async def abort(self, request: BackupRequest | None) -> AbortReport:
-        """Give up all unfinished restores, or only the running one that `request` has started."""
+        """Abort all unfinished restores, or only the running one that `request` has started."""
         return await self.results.background.finish(self._abort(request), what="abort of a restore")
 
     async def suspend(self) -> None:
@@ -107,7 +107,7 @@ class RestoreRunner(Collaborator, kw_only=True):
             ended = list(map(_describe_aborted, self.store.list_ended()))
             await self.store.abort_failed()
             aborted += [restore for restore in ended if restore not in aborted]
-            for record in self.store.list_ended():  # the event ends an earlier dismissal
+            for record in self.store.list_ended():  # the event reopens a dismissed problem
                 self.results.events.publish("backup", "restore-failed", record.backup)
         return AbortReport(aborted, any(record.state == "aborted" for record in self.store.records))
 
@@ -142,6 +142,7 @@ class RestoreRunner(Collaborator, kw_only=True):
             await asyncio.wait([attempt.job])
 
     async def _read_job(self, attempt: _Attempt) -> None:
+        """Run the job, forward its lines to the clients, and store its outcome in `attempt`."""
         try:
             async with aclosing(self.run_job(attempt.request)) as lines:
                 async for line in lines:
@@ -153,7 +154,7 @@ class RestoreRunner(Collaborator, kw_only=True):
             attempt.outcome = JobOutcome(error=SystemFailed(error).message)
 
     async def _end(self, attempt: _Attempt) -> JobOutcome:
-        """Store the end of the restore, and return its outcome as checked against the record."""
+        """Store the result of the restore, and return its outcome as checked against the record."""
         await self.store.review_starts()
         record = self.store.get_running()
         outcome = replace(attempt.outcome, backup=attempt.outcome.backup or record.backup)

@@ -1,7 +1,7 @@
 """Own the records of unfinished restores. Each change is on disk before it takes effect.
 
-The running restore is the last record. Its job reports each step here and waits for the answer, so
-no step happens without its stored mark.
+The running restore is the last record. Its job reports each step here and waits for the response,
+so no step happens without its stored mark.
 """
 
 import asyncio
@@ -50,7 +50,7 @@ class RestoreStore:
             results.state.owed_from = {}
             await results.store()
             for record in added:
-                if record.unseen_error:  # the event ends an earlier dismissal
+                if record.unseen_error:  # the event reopens a dismissed problem
                     results.events.publish("backup", "restore-failed", record.backup)
 
     def find_running(self) -> RestoreRecord | None:
@@ -66,7 +66,7 @@ class RestoreStore:
         return [record for record in self.records if record.state != "running"]
 
     def is_awaiting_start(self, container: Container) -> bool:
-        """Return whether a restore has yet to start the container, so that prunes must spare it."""
+        """Return whether a restore has yet to start the container, so prune must skip it."""
         known_ids = {record.starts.get(container.name) for record in self.records}
         return bool(known_ids & {"", container.id}) and not container.state.started_ns
 
@@ -93,7 +93,7 @@ class RestoreStore:
         await self._commit_step(change)
 
     async def end(self, *, is_aborted: bool = False, unseen_error: str = "") -> None:
-        """End the running restore. Its record remains only if something is outstanding."""
+        """Finish the running restore. Its record remains only if something is outstanding."""
         state: RestoreState = "aborted" if is_aborted else "failed"
 
         def change() -> list[RestoreRecord]:
@@ -104,7 +104,7 @@ class RestoreStore:
         await self._commit_step(change)
 
     def fail_unsaved(self, error: OSError) -> None:
-        """Fail the running restore in memory only. Its data stays blocked, as it is on disk."""
+        """Fail the running restore in memory only. Its data remains blocked, as it is on disk."""
         if running := self.find_running():
             failed = restore_record.mark_ended(running, "failed", SystemFailed(error).message)
             self.records = [*self.list_ended(), failed]
@@ -152,7 +152,7 @@ class RestoreStore:
         await pass_point(StoppingPoint.RESTORE_COMMITTED)
 
     async def _commit(self, change: _Change) -> None:
-        """Store the records that `change` returns under the lock, even if the caller leaves."""
+        """Store the records that `change` returns under the lock, even if cancelled."""
         await self._results.background.finish(self._write(change), what="record of a restore")
 
     async def _write(self, change: _Change) -> None:

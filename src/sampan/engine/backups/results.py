@@ -54,7 +54,7 @@ class BackupResults(ContainerVerb, kw_only=True):
     async def end_job(self, outcome: JobOutcome, *, is_asked: bool = False) -> None:
         """Record and report the running job's outcome.
 
-        An invalid request from a user (`is_asked`) is only logged.
+        An invalid user request is only logged.
         """
         state = self.state
         backup = outcome.backup
@@ -101,7 +101,7 @@ class BackupResults(ContainerVerb, kw_only=True):
             await self.store()
 
     async def add(self, kind: str, result: RunResult, backup: str = "", reason: str = "") -> None:
-        """Record and report a backup or test that has ended."""
+        """Record and report a backup or test that has finished."""
         run = BackupRun(kind, result, now_ns(), backup, reason)
         self.state.runs = [*self.state.runs, run][-_RUNS_KEPT:]
         if result == "complete":

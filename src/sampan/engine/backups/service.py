@@ -1,8 +1,8 @@
 """Run backup jobs, on request and by the schedule.
 
 The work itself is done by a child process (backup/job.py), one at a time, so that neither restic
-nor a remote server holds anything of the daemon's. Nothing runs on an engine without a repository.
-A job ends when its client leaves, except for a restore (restore_runner.py).
+nor a remote server can block the daemon. Nothing runs on an engine without a repository.
+A job is killed when its client disconnects, except for a restore (restore_runner.py).
 """
 
 import asyncio
@@ -35,7 +35,7 @@ Listen = Callable[[socket.socket], Awaitable[None]]
 
 
 class BackupService:
-    """Jobs reach the Engine API by a socket of their own, at `address`."""
+    """Runs backup jobs, which reach the Engine API through a dedicated socket at `address`."""
 
     def __init__(self, results: BackupResults, store: RestoreStore, address: Path) -> None:
         self._results = results
@@ -53,9 +53,9 @@ class BackupService:
         self._is_active = self._is_cleaning = False
 
     async def start(self, listen: Listen) -> None:
-        """Resume the last daemon's restore or end its other job, and follow the schedule.
+        """Resume the last daemon's restore or fail its other job, and start the schedule.
 
-        `listen` serves the Engine API on a socket.
+        `listen` serves the Engine API on a socket. Failures are logged, not raised.
         """
         self._listen, results = listen, self._results
         if not await results.workers.run(self._folder.exists):
@@ -74,10 +74,11 @@ class BackupService:
                 self.restores.start(interrupted.request)
             if (await results.read_settings()).repository and not results.state.knows_last_backup:
                 results.background.spawn(self._recall(), what="recall of the last backup")
-        except Exception:  # the engine must start all the same
+        except Exception:  # the engine must start regardless
             log.exception("backups not started")
 
     async def _recall(self) -> None:
+        """Read the last backup's results from the repository, and store them."""
         async for line in self._spawn("recall", _UNATTENDED):
             if outcome := find_outcome(line):
                 await self._results.note_recalled(outcome)
@@ -155,7 +156,7 @@ class BackupService:
                 raise
 
     async def _note_cancelled(self) -> None:
-        """Record the end of a job whose client has left. No job may be running."""
+        """Record a job whose client has disconnected as cancelled. No job may be running."""
         kind, self._results.state.running = self._results.state.running, ""
         if kind in {"save", "test"}:
             await self._results.add(kind, "cancelled")
@@ -180,7 +181,7 @@ class BackupService:
                     await self._wake.wait()
 
     async def _plan(self, *, again: bool = False) -> None:
-        """Compute the next due time if the schedule or the clock was changed, or `again`."""
+        """Store the next due time if the schedule or the clock has changed, or with `force`."""
         from sampan.lib.cron import parse_schedule  # only engines with backups load it
 
         settings = await self._results.read_settings()

@@ -1,4 +1,4 @@
-"""Find the volumes and host paths that hold an engine's data, and say why a backup leaves some out.
+"""Find the volumes and host paths that hold an engine's data, and why a backup omits some.
 
 Paths are compared after their symlinks are resolved. The functions block, but walk no tree.
 """
@@ -51,8 +51,8 @@ _SYSTEM = re.compile(
 class DataUser(Struct, frozen=True):
     """A container or `job NAME`, with its creator's labels. If it `is_passing`, it has `--rm`.
 
-    With `has_idle_dump` only its image has the label of a dump, which the first release obeyed.
-    `written` and `read` are the places of its mounts, as the claims on data know them.
+    With `has_idle_dump`, only its image has the dump label, which the first release honored.
+    `written` and `read` are the resolved paths of its mounts, as used by the data claims.
     """
 
     name: str
@@ -92,8 +92,9 @@ class DataSource(Struct, kw_only=True):
     """A volume's directory, or a host path that mounts and projects reach by its `names`.
 
     `lack` says why it can't be saved, and `left_out` why it needn't be. `is_expected` is false if
-    its size may surprise the owner. The paths in `excluded` are inside it, and so do those that
-    its `patterns` match. `idle_patterns` come from a label, which takes only paths.
+    its size may surprise the owner. The paths in `excluded` are inside it and are omitted, as are
+    those that its `patterns` match. `idle_patterns` are ignored, because they come from a label,
+    which accepts only paths.
     """
 
     path: str
@@ -124,7 +125,7 @@ def is_within(path: str, folders: Iterable[str]) -> bool:
 
 
 def name_path(path: str | Path) -> str:
-    """Return a path as JSON can hold it; one that isn't UTF-8 gets escapes."""
+    """Return the path as a JSON-safe string, with non-UTF-8 bytes escaped."""
     return os.fsencode(path).decode(errors="backslashreplace")
 
 
@@ -158,7 +159,7 @@ def list_mounted(
 
 
 def explain_idle_dumps(engine: EngineData) -> list[str]:
-    """Return a sentence for each container whose dump only its image asks for."""
+    """Return a warning for each running container whose dump label is only on its image."""
     return [
         f"{user.name} isn't dumped: only its image has the label {BACKUP_DUMP}. Set the label on "
         "the container"
@@ -173,7 +174,7 @@ def explain_emptied(name: str, backup: str) -> str:
 
 
 def explain_dropped(dropped: Mapping[str, str]) -> list[str]:
-    """Return a sentence for each backup that is the last one with some of these paths."""
+    """Return a message for each backup that is the last one with some of these paths."""
     sentences = []
     for backup in sorted(set(dropped.values())):
         paths = sorted(path for path in dropped if dropped[path] == backup)
@@ -186,7 +187,7 @@ def explain_dropped(dropped: Mapping[str, str]) -> list[str]:
 
 
 def list_job_mounts(job: JobDefinition) -> list[ResolvedMount]:
-    """Return the mounts that each run of the job asks for."""
+    """Return the mounts that each run of the job has; [] if they are invalid."""
     try:
         points = [
             mount.point for mount in plan_mounts(job.request, job.request.HostConfig, lambda _: ())
@@ -233,6 +234,7 @@ class _SourceFinder:
         self._projects = ProjectFileFinder(self._written)
 
     def add_path(self, name: str, *, is_wanted: bool) -> DataSource:
+        """Return the source for the resolved path, adding it if needed, with `name` as an alias."""
         path = os.path.realpath(name)
         source = self._paths.setdefault(path, DataSource(path=path))
         source.names.add(name)
@@ -240,6 +242,7 @@ class _SourceFinder:
         return source
 
     def add_volume(self, volume: VolumeView) -> None:
+        """Add a volume, unless it is a tmpfs or an anonymous volume of only `--rm` containers."""
         name = volume.Name
         labels = read_labels(volume.Labels)
         options = volume.Options or {}
@@ -257,6 +260,7 @@ class _SourceFinder:
         self._volumes[name] = source
 
     def add_user(self, user: DataUser) -> None:
+        """Add a container's or job's mounts and project files, and record its exclude label."""
         is_saved = user.labels.get(BACKUP) != "false"
         words = user.labels.get(BACKUP_EXCLUDE, "").split(",")
         excluded = [os.path.normpath(word.strip()) for word in words if word.strip()]
@@ -370,7 +374,10 @@ class _SourceFinder:
 
 
 def _check_path(source: DataSource) -> None:
-    """Set `lack` on a source that doesn't exist or whose path isn't UTF-8."""
+    """Set `lack` on a source that doesn't exist or whose path isn't UTF-8.
+
+    A missing source that no container needs is marked as left out. A non-UTF-8 path is escaped.
+    """
     if not (source.left_out or os.path.exists(source.path)):
         users = ", ".join(sorted(source.users))
         source.lack = "it doesn't exist" + (f": create it, or remove {users}" if users else "")

@@ -1,4 +1,4 @@
-"""Tell the claims which data the unfinished restores have yet to write.
+"""Block container starts on the data that unfinished restores have yet to write.
 
 The daemon does this before restart policies act, when the rest of this package isn't loaded yet.
 """

@@ -43,7 +43,8 @@ class GivenCredentials:
 class StoredBases(Collaborator, kw_only=True):
     """Finds or pulls base images, with the credentials of one build (ops.source.BaseImages).
 
-    With `proven`, a pull reuses local layers only after verifying that the registry has them.
+    With `verify_layers`, a pull reuses local layers only after verifying that the registry has
+    them.
     """
 
     images: ImageStore
@@ -59,7 +60,7 @@ class StoredBases(Collaborator, kw_only=True):
     ) -> Image:
         """Return a base image, pulling it if it is missing or `pull` is set.
 
-        Records the image in `found`. The source policy may substitute another image. Raises
+        Records the image in `resolved`. The source policy may substitute another image. Raises
         SourceDenied, BasePullFailed and registry errors.
         """
         wanted = await self._choose(reference, platform, emit, pull=pull)
@@ -106,6 +107,7 @@ class StoredBases(Collaborator, kw_only=True):
         return self.images.resolve(reference)
 
     async def _pull(self, reference: Reference, platform: Platform | None, emit: Emit) -> None:
+        """Pull the image and emit its progress. Raises BasePullFailed and registry errors."""
         credentials = await self.credentials.for_domain(reference.domain)
         name = reference.familiar
         stream = self.puller.pull(

@@ -172,7 +172,7 @@ class Bridge(Collaborator, kw_only=True):
     async def run_definition(
         self, build: RunningBuild, definition: Definition, imports: Sequence[CacheEntry] = ()
     ) -> FrontendResult:
-        """Solve an LLB definition, with the caches `imports` or else the build's own."""
+        """Solve an LLB definition, with the cache `imports` or else the build's imports."""
         self.deferred.check([definition])
         call = build.call({})
         if imports:

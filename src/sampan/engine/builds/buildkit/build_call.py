@@ -30,8 +30,8 @@ class BuildCall(Struct, frozen=True, kw_only=True):
     name: str = ""
     imports: tuple[CacheOption, ...] = ()
     exports: tuple[CacheOption, ...] = ()
-    cache_paths: frozenset[str] = frozenset()  # of the caches that the client itself named
-    policy: str = ""  # the session that decides about sources
+    cache_paths: frozenset[str] = frozenset()  # paths of the caches that the client specified
+    policy: str = ""  # the session that evaluates the source policy
     uploads: SessionUploads | None = None
     keep: Callable[[SnapshotKey], None] | None = None  # see Workspaces
     host: HostSettings = field(default_factory=HostSettings)  # for LLB definitions, like `space`
@@ -46,7 +46,7 @@ class OtherFrontend(Struct, frozen=True):
 
 
 class FrontendResult(Struct, frozen=True):
-    """An image (or none), or an answer about the Dockerfile. `answers` are for the client."""
+    """An image (or none), or the response to a subrequest. `answers` are sent to the client."""
 
     state: ImageState = field(default_factory=ImageState)
     epoch_ns: int | None = None
@@ -54,11 +54,11 @@ class FrontendResult(Struct, frozen=True):
     answers: Mapping[str, str] = field(default_factory=dict)
     platforms: Mapping[Platform, ImageState] = field(
         default_factory=dict
-    )  # if several were asked for
+    )  # if several were requested
     facts: BuildFacts | None = None  # input for attestations
     other: OtherFrontend | None = None  # the frontend to delegate to
     steps: tuple[SolvedStep, ...] = ()  # of a definition, for build caches
-    is_llb: bool = False  # the client gives the image's configuration when it returns this
+    is_llb: bool = False  # the client supplies the image config when it returns this result
 
 
 class BuildResult(Struct, frozen=True, kw_only=True):

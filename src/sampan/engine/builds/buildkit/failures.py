@@ -1,8 +1,8 @@
 """Failures as gRPC statuses, with the details that BuildKit's clients show.
 
-A status may carry details, each with a type URL. Of BuildKit's own ones we send `errdefs.Source`:
-the text of the Dockerfile and the lines that failed, which clients print with a marker. Its value
-is JSON, in spite of the protobuf around it; that is BuildKit's own choice.
+A status may carry details, each with a type URL. Of BuildKit's detail types, we send
+`errdefs.Source`: the text of the Dockerfile and the lines that failed, which clients print with a
+marker. Its value is JSON, in spite of the protobuf around it; that is BuildKit's own choice.
 """
 
 import base64

@@ -1,8 +1,8 @@
-"""Annotations that clients ask for, and the document that each goes into.
+"""The annotations that clients request, and the document that each belongs in.
 
     annotation.NAME                        the manifest of each image
-    annotation[linux/arm64].NAME           that of one platform
-    annotation-index.NAME                  the index over several
+    annotation[linux/arm64].NAME           the manifest of one platform
+    annotation-index.NAME                  the image index
     annotation-manifest-descriptor.NAME    an image's entry in the index, or in an OCI layout
     annotation-index-descriptor.NAME       the index's own entry in a layout
 
@@ -32,7 +32,7 @@ class NoIndex(InvalidArgument):
 
 
 def is_annotation(name: str) -> bool:
-    """Tell whether an exporter's attribute name asks for an annotation."""
+    """Return whether an exporter attribute is an annotation."""
     return _ANNOTATION.fullmatch(name) is not None
 
 

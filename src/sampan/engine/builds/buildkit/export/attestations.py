@@ -2,7 +2,7 @@
 
     attest:provenance = mode=min|max,builder-id=URL     SLSA provenance
                         version=v1|v0.2,filename=NAME,reproducible=true
-    attest:sbom       =                                 SPDX, by a scanner of our own (sbom/)
+    attest:sbom       =                                 SPDX, by the built-in scanner (sbom/)
     attest:sbom       = generator=IMAGE,NAME=VALUE      by that image (sbom_generator.py)
 
 Both are in-toto statements about the image's manifest. Clients request provenance by default with
@@ -63,7 +63,7 @@ class GeneratedSbom(Struct, frozen=True):
 
 
 class BuildFacts(Struct, frozen=True, kw_only=True):
-    """The facts of one build that its attestations state.
+    """The details of one build that its attestations report.
 
     `bases` are its base images by name, `own_bases` those of each of several platforms;
     `attributes` are the request's; `scans` are the generator's results by image id.
@@ -79,7 +79,7 @@ class BuildFacts(Struct, frozen=True, kw_only=True):
     scans: Mapping[Digest, Sequence[GeneratedSbom]] = field(default_factory=dict)
 
     def of_platform(self, platform: Platform) -> "BuildFacts":
-        """Return the facts with the base images of one platform."""
+        """Return a copy with the base images of one platform."""
         return replace(self, bases=self.own_bases.get(platform, self.bases))
 
 
@@ -153,7 +153,7 @@ def name_subjects(image: Image, manifest: Digest, names: Sequence[Reference]) ->
 def make_provenance(
     facts: BuildFacts, *, reference: str, digests: Mapping[str, str]
 ) -> tuple[str, dict[str, object]]:
-    """Return the predicate's type and the predicate.
+    """Return the type and the content of the SLSA provenance predicate.
 
     `digests` are those of the base images, by name, as registries know them.
     """

@@ -36,9 +36,7 @@ class Attester(Struct, frozen=True):
     def attest(
         self, image: Image, manifest: Digest, names: Sequence[Reference], platform: Platform
     ) -> tuple[Attestation, ...]:
-        """Return the attestations about an image's manifest, for the requested `platform`.
-        Blocks.
-        """
+        """Return the attestations for an image's manifest and the requested `platform`. Blocks."""
         subjects = name_subjects(image, manifest, names)
         return tuple(
             Attestation(kind, make_statement(kind, predicate, subjects))
@@ -78,7 +76,7 @@ class Attester(Struct, frozen=True):
 
 
 async def make_attester(result: BuildResult, builds: Builds) -> Attester:
-    """Return the build's attester; scan the images first if the built-in SBOM is wanted."""
+    """Return the build's attester; scan the images first if the built-in SBOM is requested."""
     facts = result.facts if result.attested else None
     packages = {}
     if facts is not None and facts.attested.sbom and not facts.attested.generator:

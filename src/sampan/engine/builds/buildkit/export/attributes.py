@@ -18,7 +18,7 @@ TO_STORE = frozenset({"moby", "image"})
 ARCHIVES = frozenset({"docker", "oci"})
 FILES = frozenset({"local", "tar"})
 _FALSE = frozenset(word for word, on in BOOLEANS.items() if not on)
-_TRUE = frozenset({"", *BOOLEANS}) - _FALSE  # a switch without a value is on
+_TRUE = frozenset({"", *BOOLEANS}) - _FALSE  # an attribute without a value is true
 _SWITCH = _TRUE | _FALSE
 
 _NONE: frozenset[str] = frozenset()
@@ -95,22 +95,22 @@ def check_attributes(exporter: Exporter) -> None:
 def parse_exporter_form(exporter: Exporter) -> Form:
     """Return the requested compression and media types.
 
-    Raises BadForm for values that don't go together.
+    Raises BadForm for incompatible values.
     """
     is_oci = "oci-mediatypes" not in exporter.Attrs or is_on(exporter, "oci-mediatypes")
     return parse_form(exporter.Attrs, is_oci=is_oci)
 
 
 def has_form(exporter: Exporter) -> bool:
-    """Return whether the client asks for a compression or for media types."""
+    """Return whether the client requests a compression or media types."""
     return any(name in exporter.Attrs for name in _FORMS)
 
 
 def is_on(exporter: Exporter, name: str) -> bool:
-    """Return whether a switch is given and on; one without a value is on."""
+    """Return whether a boolean attribute is set to true, or is set without a value."""
     return name in exporter.Attrs and exporter.Attrs[name] in _TRUE
 
 
 def is_off(exporter: Exporter, name: str) -> bool:
-    """Return whether a switch is given and off."""
+    """Return whether a boolean attribute is explicitly set to false."""
     return exporter.Attrs.get(name) in _FALSE

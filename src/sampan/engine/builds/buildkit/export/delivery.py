@@ -1,10 +1,10 @@
 """Exports a built image to registries, archives and OCI layouts.
 
 push=true                  with the credentials of the client
-registry.insecure=true     a registry without TLS, or with a certificate that nobody vouches for
+registry.insecure=true     a registry without TLS, or with an untrusted certificate
 type=docker|oci            one archive, as `docker save` writes it
-...,tar=false              its blobs, into a directory that the client lends; the client writes
-                           the index of that from what the build answers
+...,tar=false              its blobs, into a directory on the client; the client writes
+                           its index from the exporter response
 """
 
 from base64 import b64encode

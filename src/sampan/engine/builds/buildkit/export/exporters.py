@@ -2,7 +2,7 @@
 
     moby, image    names in the store (names.py); with push=true in their registries too
     local, tar     its files, for the client (files.py)
-    docker, oci    the image, as an archive or a directory of the client's (delivery.py)
+    docker, oci    the image, as an archive or a directory on the client (delivery.py)
 
 Without an exporter, the result remains in the build cache. The response uses BuildKit's keys, from
 which clients read the image id. With SOURCE_DATE_EPOCH, file times are clamped to the epoch.
@@ -125,6 +125,6 @@ class ResultExporter(ResultWriter, kw_only=True):
         return answer | ({"image.name": naming.told} if naming.told else {})
 
     async def _describe(self, image: Image, exporter: Exporter) -> Image:
-        """Give the image the exporter's annotations, and an OCI manifest if asked."""
+        """Give the image the exporter's annotations, and an OCI manifest if requested."""
         describe = partial(self.describe, oci=is_on(exporter, "oci-mediatypes"))
         return await self.workers.run(describe, image, select_image_annotations(exporter))

@@ -31,7 +31,7 @@ class NoOutput(Unsupported):
 
 
 async def send_bytes(caller: GrpcCaller, number: int, chunks: AsyncIterator[bytes]) -> None:
-    """Stream bytes to the client's exporter `number`. Raises NoOutput, CallFailed, SessionLost."""
+    """Stream bytes to the client's exporter. Raises NoOutput, CallFailed, SessionLost."""
     if not caller.supports(FILES_OUT):
         raise NoOutput
     async with caller.call(FILES_OUT, [(EXPORTER_HEADER, str(number))]) as exchange:
@@ -52,9 +52,9 @@ async def send_files(
     latest_ns: int | None = None,
     is_whole: bool = False,
 ) -> None:
-    """Send a tree to the client's exporter `number`, clamping mtimes to `latest_ns`.
+    """Send a tree to the client's exporter, clamping mtimes to `max_mtime_ns`.
 
-    With `is_whole`, the client may delete other files in the destination. Raises NoOutput,
+    With `delete_others`, the client may delete other files in the destination. Raises NoOutput,
     CallFailed, SessionLost or SenderFailed.
     """
     if not caller.supports(FILES_OUT):

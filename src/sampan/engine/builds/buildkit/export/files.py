@@ -1,9 +1,9 @@
 """A build's result as files, without an image: `type=local`, `type=tar`.
 
-platform-split=true    a folder for each platform (linux_amd64), as if several were asked for;
-                       false: all in one place, where no file may be that of two platforms
-attestation-prefix=P   begins the names of provenance.json and sbom.spdx.json
-mode=delete            local: what the client has there besides goes away
+platform-split=true    a folder for each platform (linux_amd64), as for a multi-platform build;
+                       false: one directory, in which two platforms must not have the same file
+attestation-prefix=P   prefixes the names of provenance.json and sbom.spdx.json
+mode=delete            local: other files in the client's destination are deleted
 """
 
 from collections.abc import Mapping

@@ -51,7 +51,7 @@ class StoredResult(Struct, frozen=True):
 
 
 class ResultWriter(IndexWriter, kw_only=True):
-    """Writes manifests and indexes. Its methods block; `lease` keeps their blobs."""
+    """Writes manifests and indexes. Its methods block; `lease` protects their blobs from GC."""
 
     def write(self, call: ExportCall, lease: Lease, naming: ImageNaming = NO_NAMES) -> StoredResult:
         """Write the result's manifest or index, and give it its names: the commit point.
@@ -107,9 +107,10 @@ class ResultWriter(IndexWriter, kw_only=True):
         return top, parts
 
     def describe(self, image: Image, annotations: dict[str, str], *, oci: bool = False) -> Image:
-        """Give the image exactly these annotations, whatever an equal build gave it before.
+        """Store and return the image with exactly these annotations, replacing earlier ones.
 
-        With `oci` it gets an OCI manifest even without annotations; others get one when pushed.
+        With `oci`, the image gets an OCI manifest even without annotations; other images get a
+        manifest when they are pushed.
         """
         known = find_manifest(self.content, image)
         if known is None or not image.built_here:

@@ -1,14 +1,13 @@
-"""The names of a built image, here and in the registries that it is pushed to.
+"""The names of a built image, locally and in the registries that it is pushed to. Pure.
 
-    name=a,b                        names here, and in their registries with push=true
-    push=true,push-by-digest=true   no tag anywhere: the registry knows it by its digest, and so do
-                                    we. Images for one platform each are pushed so, and joined later
-    name-canonical=true             a@DIGEST means it, too
-    dangling-name-prefix=p          so does p@DIGEST; with danging-name-empty-only (BuildKit's own
-                                    spelling) if it has no other name
-    store=false                     no name here
-
-Pure.
+    name=a,b                        local names, and names in their registries with push=true
+    push=true,push-by-digest=true   no tag, locally or in the registry; only the digest. Used to
+                                    push single-platform images that are joined later
+    name-canonical=true             a@DIGEST also refers to the image
+    dangling-name-prefix=p          p@DIGEST also refers to the image; with
+                                    danging-name-empty-only (BuildKit's own spelling), only if it
+                                    has no other name
+    store=false                     no local name
 """
 
 from msgspec import Struct
@@ -37,7 +36,7 @@ class ImageNaming(Struct, frozen=True):
 
     @property
     def told(self) -> str:
-        """The names for the client's response, with commas between them."""
+        """The comma-separated names for the exporter response."""
         return ",".join(map(str, self.tags or self.pushes))
 
 

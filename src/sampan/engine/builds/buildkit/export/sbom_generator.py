@@ -6,7 +6,7 @@ The image's program gets the files of the result, read-only, and writes in-toto 
     BUILDKIT_SCAN_NAME=value                     for all other options of the attestation
 
 The protocol is docs/attestations/sbom-protocol.md of BuildKit. Scans of the context and of other
-stages aren't asked for.
+stages aren't requested.
 """
 
 import os
@@ -130,7 +130,7 @@ async def _show_output(vertex: VertexProgress, data: bytes, is_stderr: bool) -> 
 
 
 def _read_scans(folder: Path, generator: str) -> tuple[GeneratedSbom, ...]:
-    """Read the scans in a directory, the one of the result itself first. Raises BadScan."""
+    """Read the scans in a directory, that of the build result first. Raises BadScan."""
     names = [path.name for path in folder.iterdir()]
     names.sort(key=lambda name: (name.partition(".")[0] != _CORE, name))
     if not names:

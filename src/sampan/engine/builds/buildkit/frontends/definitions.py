@@ -1,6 +1,6 @@
 """Solves the LLB definitions of clients and frontends, like the steps of a Dockerfile.
 
-    local://NAME    a directory of the client's        git://, https://    fetched by the engine
+    local://NAME    a directory on the client        git://, https://    fetched by the engine
 
 See builder/llb/lower.py for the supported LLB operations.
 """
@@ -142,7 +142,7 @@ def _make_context(files: ClientFiles, source: SourceOp) -> BuildContext:
 
 
 class _Local(Struct, frozen=True):
-    """See ops.source.BuildContext."""
+    """A client's directory as a build context. See ops.source.BuildContext."""
 
     files: ClientFiles
     source: SourceOp

@@ -2,7 +2,7 @@
 
     attributes -> Dockerfile, .dockerignore -> Builder (fetches the context when needed) -> State
 
-Failures carry the lines of the Dockerfile that they are about.
+Failures carry the Dockerfile lines that caused them.
 """
 
 from collections.abc import Mapping
@@ -108,7 +108,7 @@ async def build_dockerfile(
 async def _read_dockerfile(
     files: ClientFiles, options: FrontendOptions, posted: PostedUploads
 ) -> tuple[ContextTree | None, DockerfileText]:
-    """Return the context, unless it is a directory of the client, and the Dockerfile."""
+    """Return the context, unless it is a client directory, and the Dockerfile."""
     job = files.job
     tree = None
     if (path := await _fetch_context(job, options, posted)) is not None:

@@ -65,7 +65,7 @@ async def run_frontend_image(
     attributes: Mapping[str, str],
     worker: WorkerRecord,
 ) -> None:
-    """Run a frontend's image until it has returned a result, or ends.
+    """Run a frontend's image until it has returned a result or exits.
 
     Raises NoFrontend, Unsupported, and what pulling the image raises.
     """
@@ -141,7 +141,7 @@ class FrontendConnection:
             raise NoFrontend(self.name, "; ".join([reason, *self._said]))
 
     async def _explain_end(self, running: asyncio.Future[int]) -> str:
-        """Await the frontend's program, and say why it ended without a result."""
+        """Await the frontend's program, and return why it exited without a result."""
         try:
             return f"it exited with code {await running} without returning a result"
         except SampanError as error:  # it couldn't be started
@@ -191,7 +191,7 @@ def _parse_capabilities(text: str) -> set[str]:
 
 
 def _choose_network(image: Image) -> str:
-    """Return "none" if a frontend image's label asks for no network, else ""."""
+    """Return "none" if a frontend image's label requests no network, else ""."""
     wanted = (image.spec.config.Labels or {}).get(_NO_NETWORK, "")
     return "none" if BOOLEANS.get(wanted) else ""
 

@@ -41,7 +41,7 @@ def describe_lint(
     excluded: Callable[[str], bool] | None,
     environment_of: EnvironmentOf | None = None,
 ) -> Mapping[str, bytes]:
-    """Lint a Dockerfile and return the answer. `given` are the build arguments."""
+    """Lint a Dockerfile and return the response metadata, which includes any error."""
     linted = Linted((), is_error=False)
     failure = None
     try:

@@ -1,7 +1,7 @@
 """Named contexts of a request, and one build's result as the input of another.
 
     context:NAME = docker-image://alpine:3    an image
-    context:NAME = local:NAME                 a directory of the client's
+    context:NAME = local:NAME                 a directory on the client
     context:NAME = input:KEY                  another build's result, in the request's inputs
     context:NAME = https://..., git@...       a repository or an archive, fetched when needed
 

@@ -1,15 +1,15 @@
 """The checked attributes of a frontend request.
 
     filename, target, platform, no-cache, image-resolve-mode, build-arg:NAME, label:NAME
-    requestid                                          a question about the Dockerfile
+    requestid                                          a subrequest, such as lint or outline
     contextkey, dockerfilekey, local-sessionid:NAME    where files come from
-    sharedkey:localdir:NAME                            tells directories of one name apart
+    sharedkey:localdir:NAME                            distinguishes directories with one name
     context                                            a URL, instead of the client's files
     context:NAME                                       what a FROM or --from of that name means
     force-network-mode, add-hosts, shm-size, ulimit, cgroup-parent    how RUN steps run
-    memory, memswap, cpushares, cpuperiod, cpuquota, cpusetcpus, cpusetmems    what each may use
-    hostname                                           that of RUN steps
-    squash                                             one layer of all steps
+    memory, memswap, cpushares, cpuperiod, cpuquota, cpusetcpus, cpusetmems    resource limits
+    hostname                                           the hostname in RUN steps
+    squash                                             merges all steps into one layer
     cache-imports, cache-from                          for clients that don't send them with Solve
 
 Names and formats follow BuildKit's dockerfile.v0 frontend (frontend/dockerui). Unsupported
@@ -166,7 +166,7 @@ def _refuse(attributes: Mapping[str, str]) -> None:
 
 
 def _is_known(name: str) -> bool:
-    """Tell whether this engine recognises the frontend attribute's name."""
+    """Return whether this engine recognizes the frontend attribute's name."""
     return name in _USED or name.startswith((*_PREFIXES, *_TOLD))
 
 
