@@ -1,4 +1,4 @@
-"""GET /system/df: what takes the space, in the blocks that `du` counts.
+"""GET /system/df: disk usage, in allocated blocks as `du` counts them.
 
     images        unpacked layers and stored blobs, each once however many images share it
     containers    their writable layers (images' sizes in `docker images` are apparent sizes)
@@ -6,8 +6,8 @@
     build cache   results of steps, which may be layers of images too (see builds/cache_use.py), and
                   directories of cache mounts
 
-What the trash has is in none of these; `measure_trash` has it by kind. An image that a job or a
-rollback needs counts as having a container, since no prune reclaims it.
+The trash is excluded from all of these; `measure_trash` reports it by kind. An image that a job or
+a rollback needs counts as having a container, since no prune reclaims it.
 """
 
 from collections import Counter
@@ -44,7 +44,7 @@ class DiskUsages(StoreUser, kw_only=True):
     binds: Path  # the directory of bind mounts' snapshots
 
     async def usage(self, kinds: frozenset[str]) -> DiskUsage:
-        """Measure the requested kinds of objects; the lists of other kinds stay None."""
+        """Measure the requested kinds of objects; the lists of other kinds are None."""
         images = containers = volumes = cache = None
         size_bytes = binds_bytes = 0
         if "image" in kinds:
@@ -71,7 +71,7 @@ class DiskUsages(StoreUser, kw_only=True):
         )
 
     async def measure_trash(self, kind: str) -> int:
-        """Return the space that the trash takes for one kind of object, after `usage`."""
+        """Return the bytes that one kind of object uses in the trash. Call `measure` first."""
         trash = self.sweeper.trash
         entries = [entry for entry in trash.list_entries() if entry.kind == kind]
         sizes = await self.workers.run(trash.measure_own, entries)
@@ -80,7 +80,10 @@ class DiskUsages(StoreUser, kw_only=True):
     # --- images: blocks -------------------------------------------------------------------------
 
     def _measure_parts(self) -> Counter[str]:
-        """Return the disk space of all layers and blobs, also of those that no image names."""
+        """Return the disk usage of all layers and blobs, including unreferenced ones.
+
+        First has the sweeper review the images in the trash.
+        """
         self.sweeper.review_images()
         layers = [LAYER + snapshot.key for snapshot in self.snapshots.walk() if snapshot.committed]
         return Counter(
@@ -90,7 +93,7 @@ class DiskUsages(StoreUser, kw_only=True):
     def _fill_image_rows(
         self, shown: Iterable[ImageSummary], sizes: Counter[str], needed: set[str]
     ) -> list[ImageSummary]:
-        """Fill in each image's disk space, and the part that it shares with other shown images."""
+        """Fill in each image's disk space, and the part that it shares with other listed images."""
         rows_with_parts = [(row, self.images.uses.list_parts([row.Id])) for row in shown]
         users = Counter(part for _, parts in rows_with_parts for part in parts)
         return [

@@ -3,8 +3,8 @@
 Events are facts about committed changes: whoever changes something publishes after its commit
 point. Types, actions and attributes are those of the Engine API (events since API 1.22).
 
-This is also the recorder's only inlet. It gets every event, and *notes*, which no client sees:
-facts that Docker has no event for, and the problems that other parts open and close.
+This is also the recorder's only input. The recorder gets every event, and *notes*, which no client
+sees: facts that Docker has no event for, and the problems that other parts open and close.
 """
 
 from collections import deque
@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from sampan.wire.recorder.records import Advice, Diagnosis
 
 KEPT = 1024  # dockerd keeps 256; clients ask with `since` for at least those
-_MOST_NOTES = 10_000  # that wait for the recorder
+_MOST_NOTES = 10_000  # notes that the recorder hasn't consumed yet
 
 
 class EngineEvent(Struct, frozen=True):
@@ -43,18 +43,22 @@ class EngineEvent(Struct, frozen=True):
 
 
 class RunEnd(Struct, frozen=True):
-    """A container exit: whether a stop was requested, a client attached, and the host up."""
+    """A container exit.
+
+    `is_asked`: a stop was requested. `is_attended`: a client was attached. `is_seen`: the host was
+    up.
+    """
 
     status: "ExitStatus"
     is_asked: bool = False
     is_attended: bool = False
     is_seen: bool = True
-    lines: Sequence["JsonLogRecord"] | None = None  # None: not to be kept
+    lines: Sequence["JsonLogRecord"] | None = None  # None: don't store any log lines
     diagnosis: "Diagnosis | None" = None
 
 
 class EventNote(Struct, frozen=True):
-    """An event or a note for the recorder, with the container's record of that moment."""
+    """An event or a note for the recorder, with the container's record at that time."""
 
     event: EngineEvent
     container: "Container | None" = None
@@ -70,13 +74,13 @@ class EventLog:
         self._live: Broadcaster[EngineEvent] = Broadcaster()
         self.published = 0
         self.is_closed = False
-        self.observers: list[Callable[[EngineEvent], None]] = []  # the engine's own; lose nothing
+        self.observers: list[Callable[[EngineEvent], None]] = []  # internal; they miss no event
         self.hidden: set[str] = set()  # containers whose events are dropped
         self.begun_ns = gotime.now_ns()
-        self.notes: deque[EventNote] = deque(maxlen=_MOST_NOTES)  # the recorder takes them
+        self.notes: deque[EventNote] = deque(maxlen=_MOST_NOTES)  # consumed by the recorder
         self.note_observers: list[Callable[[EventNote], None]] = []
-        self.advisers: list[Callable[[], Awaitable[Sequence[Advice]]]] = []  # asked by `status`
-        self.watches: list[ProblemWatch] = []  # asked by the recorder
+        self.advisers: list[Callable[[], Awaitable[Sequence[Advice]]]] = []  # called by `status`
+        self.watches: list[ProblemWatch] = []  # polled by the recorder
 
     def publish(
         self,
@@ -108,18 +112,18 @@ class EventLog:
     def note(
         self, kind: str, action: str, actor_id: str, about: "Container | None" = None, **facts: str
     ) -> None:
-        """Tell the recorder a fact that is no event, also of a hidden container."""
+        """Send the recorder a note that no client sees, even for a hidden container."""
         self._add(EventNote(EngineEvent(kind, action, actor_id, facts), about))
 
     def note_failure(
         self, container: "Container", action: str, diagnosis: "Diagnosis | None", **facts: str
     ) -> None:
-        """Tell the recorder about a container's failure, with its cause if that is known."""
+        """Send the recorder a note about a container's failure, with the diagnosis if known."""
         event = EngineEvent("container", action, container.id, facts)
         self._add(EventNote(event, container, diagnosis=diagnosis))
 
     def note_end(self, container: "Container", end: RunEnd) -> None:
-        """Tell the recorder how a run ended; `container` is its record from before."""
+        """Send the recorder a note about an exit; `container` is the record before the exit."""
         event = EngineEvent("container", "end", container.id, time_ns=end.status.exited_ns)
         self._add(EventNote(event, container, end, end.diagnosis))
 
@@ -131,15 +135,15 @@ class EventLog:
     def open_problem(self, subject: str, what: str, detail: str, command: str) -> None:
         """Alert the owner once, and list the problem in `status` until `close_problem`.
 
-        The line reads: `subject` `what` at 03:12: `detail`. A subject has a space, so that it is no
-        container's name: "certificate shop.example.com", "failed to renew". Idempotent.
+        The line reads: `subject` `summary` at 03:12: `detail`. A subject contains a space, so that
+        it can't be a container name: "certificate shop.example.com", "failed to renew". Idempotent.
         """
         self.note("problem", "open", subject, what=what, detail=detail, command=command)
 
     def close_problem(self, subject: str, what: str) -> None:
-        """End the subject's problem, if it has one: `what` is like "was renewed".
+        """Resolve the subject's problem, if it has one. `summary` is like "was renewed".
 
-        Problems outlive the daemon, so call this whenever the subject is found well or gone.
+        Problems outlive the daemon, so call this whenever the subject is found healthy or gone.
         """
         self.note("problem", "close", subject, what=what)
 
@@ -149,7 +153,7 @@ class EventLog:
         return len(self._live)
 
     def find_gap(self, since_ns: int) -> int:
-        """Return the number of the first event in memory if older ones are asked for, else 0."""
+        """Return the number of the oldest event in memory if `since_ns` predates it, else 0."""
         first = self.published - len(self._history) + 1
         is_whole = since_ns > (self._history[0].time_ns if first > 1 else self.begun_ns)
         return 0 if is_whole else first
@@ -167,6 +171,6 @@ class EventLog:
             yield subscription
 
     def close(self) -> None:
-        """End all live streams (at daemon shutdown)."""
+        """Close all live streams (at daemon shutdown)."""
         self.is_closed = True
         self._live.close()

@@ -1,8 +1,8 @@
 """Problems that last as long as their cause: each watch reports what is currently wrong.
 
-The recorder asks each watch every 15 seconds, and before it answers `status`. A new finding is an
-open problem with one alert. It is resolved when its watch no longer returns it, also after a
-restart of the daemon. If a watch fails or doesn't answer in time, its problems stay as they are.
+The recorder polls each watch every 15 seconds, and before it responds to `status`. A new finding is
+an open problem with one alert. It is resolved when its watch no longer returns it, also after a
+restart of the daemon. If a watch fails or times out, its problems remain unchanged.
 """
 
 from collections.abc import Awaitable, Callable, Sequence
@@ -17,9 +17,9 @@ if TYPE_CHECKING:
 class ProblemFinding(Struct, frozen=True):
     """Something that is wrong now. It reads: `subject` `what` at 03:12: `detail`.
 
-    The subject is the problem's key. It has a space, so that it is no container's name: "release
-    of shop". `what` is in the past tense, and other words there are a new alert; `detail` may
-    change freely. `command` fixes the problem, or shows more.
+    The subject is the problem's key. It contains a space, so that it can't be a container name:
+    "release of shop". `what` is in the past tense, and changing it sends a new alert; `detail`
+    may change freely. `command` fixes the problem, or shows more.
     """
 
     subject: str

@@ -1,6 +1,6 @@
-"""The engine's facts about itself and its host: the data of /info and /version.
+"""Information about the engine and its host: the data of /info and /version.
 
-They are gathered once, at start; counts are asked for at each call.
+The static properties are gathered once, at startup. Counts are computed on each call.
 """
 
 import os
@@ -36,9 +36,9 @@ from sampan.wire.system import (
 )
 from sampan.wire.versions import MAXIMUM, MINIMUM, PLATFORM_NAME, REPORTED_VERSION
 
-# Go's names of architectures, by the kernel's.
+# Go's architecture names, by the kernel's name.
 _GO_ARCH = {"x86_64": "amd64", "aarch64": "arm64", "armv7l": "arm", "i686": "386"}
-_LIMITS = {  # fields of Info, and the fields of Resources that they stand for
+_LIMITS = {  # fields of Info, and the fields of Resources that they correspond to
     "MemoryLimit": "Memory",
     "SwapLimit": "MemorySwap",
     "CpuCfsPeriod": "CpuPeriod",
@@ -72,8 +72,8 @@ class Tally(Struct, frozen=True):
 class EngineFacts(Struct, frozen=True):
     """The effective configuration and capabilities of this engine.
 
-    `component_versions`: programs beside the engine (`crun` -> "1.8.1"), for /version, as are the
-    source (`commit`) and the time (`built`, RFC 3339) of this program.
+    /version reports `component_versions` (external programs: `crun` -> "1.8.1"), and Sampan's own
+    `commit` and build time (`built`, RFC 3339).
     """
 
     engine_id: str
@@ -142,7 +142,7 @@ def backing_filesystem(mountinfo: str, path: Path) -> str:
 
 
 class SystemInfo(Collaborator, kw_only=True):
-    """Answers /info and /version. `tally` and `listeners` are cheap and may be called often."""
+    """Serves /info and /version. `count_objects` and `count_listeners` must be cheap."""
 
     facts: EngineFacts
     host: MachineInfo
@@ -152,7 +152,7 @@ class SystemInfo(Collaborator, kw_only=True):
     swarm: Callable[[], SwarmInfo] = SwarmInfo
 
     def reload(self, facts: EngineFacts) -> None:
-        """Take over the facts that a reload of the configuration changed."""
+        """Replace the engine's properties after a configuration reload."""
         self.facts = facts
 
     def standing(self) -> SwarmInfo:
@@ -246,7 +246,7 @@ def _list_runtimes(facts: EngineFacts) -> dict[str, RuntimeInfo]:
 
 
 def _describe_runtime(facts: EngineFacts) -> str:
-    """Return the default runtime's version; clients label it "runc", so others say their name."""
+    """Return the default runtime's version; clients label it "runc", so prefix other names."""
     name = facts.default_runtime
     version = facts.component_versions.get(name, "")
     return f"{name} {version}" if version and name != "runc" else version

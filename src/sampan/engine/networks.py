@@ -62,7 +62,7 @@ class LocalNetworks(Collaborator, kw_only=True):
     events: EventLog
     list_of_jobs: Callable[[], Awaitable[set[str]]] | None = None  # names or ids of networks
     trash: Trash | None = None
-    is_in_swarm: Callable[[str], bool] = lambda _: False  # the name of a network
+    is_in_swarm: Callable[[str], bool] = lambda _: False  # takes a network name
 
     async def create(self, request: NetworkCreate) -> NetworkCreated:
         """Create a network. Raises Conflict for a name in use, InvalidArgument."""
@@ -130,7 +130,10 @@ class LocalNetworks(Collaborator, kw_only=True):
         return self.trash.receiving(records) if self.trash else nullcontext(set())
 
     async def recreate(self, was: LocalNetwork, name: str) -> Sequence[str]:
-        """Make a removed network again, with new subnets if its own are taken; return warnings."""
+        """Recreate a removed network, with new subnets if its own are taken; return warnings.
+
+        Only a bridge network gets new subnets; other drivers raise Denied.
+        """
         spec = NetworkSpec(**{name: getattr(was, name) for name in NetworkSpec.__struct_fields__})
         if was.config_from:
             spec = NetworkSpec(
@@ -148,7 +151,11 @@ class LocalNetworks(Collaborator, kw_only=True):
         return warnings
 
     async def list_prunable(self, filters: Filters) -> Sequence[LocalNetwork]:
-        """Return the networks that a prune removes, unless they are predefined or in use."""
+        """Return the candidates for a prune, which may include predefined and in-use networks.
+
+        Excludes the networks that jobs, updates and restarting containers need. Raises
+        InvalidFilter.
+        """
         filters.check_keys(PRUNE_FILTERS)
         until = filters.get("until")
         try:
@@ -157,7 +164,7 @@ class LocalNetworks(Collaborator, kw_only=True):
             raise InvalidFilter("until", until[0]) from error
         networks = await self.service.list()
         of_jobs = await self.list_of_jobs() if self.list_of_jobs else set()
-        # These may be between two runs, and so without an endpoint.
+        # These containers may be restarting, and so have no endpoint.
         returning = [container for container in self.containers.list() if container.state.running]
         returning += self.containers.list_halves()
         returning += filter(is_reconnecting, self.containers.list())
@@ -177,7 +184,10 @@ class LocalNetworks(Collaborator, kw_only=True):
         ]
 
     async def prune(self, filters: Filters) -> NetworksPruned:
-        """Remove the user-defined networks in which no container runs."""
+        """Remove the user-defined networks in which no container runs.
+
+        Eligible networks go to the trash. Publishes `destroy` and `prune` events.
+        """
         chosen = await self.list_prunable(filters)
         removed = []
         for first in range(0, len(chosen), PRUNED_AT_ONCE):
@@ -258,7 +268,7 @@ def _describe_container(name: str, endpoint: SandboxEndpoint) -> NetworkContaine
 
 def _make_spec(request: NetworkCreate, defaults: Mapping[str, str]) -> NetworkSpec:
     """Convert a create request to a network spec; `defaults` are driver options."""
-    if request.Scope not in {"", "local"}:  # "swarm" is the swarm's, where there is one
+    if request.Scope not in {"", "local"}:  # in a swarm, the swarm handles scope "swarm"
         raise Denied(f'cannot create a network of scope "{request.Scope}" on a single node')
     ipam = request.IPAM or IPAMView()
     config_from = request.ConfigFrom.Network if request.ConfigFrom else ""
@@ -292,7 +302,7 @@ def _make_spec(request: NetworkCreate, defaults: Mapping[str, str]) -> NetworkSp
 
 
 def _resolve_switch(options: dict[str, str], option: str, asked: bool | None) -> bool | None:
-    """Return the request's field `asked` if it is set, dropping `option`; else the option."""
+    """Return `requested` if it is set, removing `option` from `options`; else the option."""
     if asked is not None:
         options.pop(option, None)
         return asked

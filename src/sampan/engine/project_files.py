@@ -1,8 +1,8 @@
-"""Facts about files, from which a Compose client decides what to send and what to replace.
+"""The state of files, from which a Compose client decides what to send and what to replace.
 
-The client may be on another machine, so it asks which paths exist here. It also compares its
-secrets and configs with the copies in the containers. A mounted file needs no such comparison,
-unless an editor or git has put another in its place: the mount stays with the former one.
+The client may be on another machine, so it asks which paths exist on the engine's host. It also
+compares its secrets and configs with the copies in the containers. A mounted file needs no such
+comparison, unless an editor or git has replaced the file: the mount still refers to the old inode.
 """
 
 import hashlib
@@ -36,7 +36,7 @@ class FileFacts(Wire, frozen=True, kw_only=True):
 async def describe_files(
     verb: ContainerVerb, paths: Sequence[str], containers: Sequence[str]
 ) -> FileFacts:
-    """Return the facts about these paths, and about those of the containers that exist."""
+    """Return the state of these paths, and of the files of the listed containers that exist."""
     known = {text: container for text in containers if (container := verb.registry.find(text))}
 
     def read() -> FileFacts:
@@ -88,11 +88,11 @@ def _hash_file(path: str) -> bytes:
 
 
 def _is_absent(path: str) -> bool:
-    """Return whether a path is known to be missing, or an empty directory as `-v` makes them."""
+    """Return whether a path is known to be missing, or an empty directory as `-v` creates it."""
     try:
         with os.scandir(path) as entries:
             return next(entries, None) is None
     except FileNotFoundError:
         return True
-    except (OSError, ValueError):  # a file, or something that the engine may not look at
+    except (OSError, ValueError):  # a file, or a path that the engine may not read
         return False

@@ -19,7 +19,7 @@ class PrunePreview(Collaborator, kw_only=True):
     async def list_names(
         self, kinds: Collection[str], filters: Filters, *, all_images: bool
     ) -> dict[str, list[str]]:
-        """Return the names by kind; containers count as pruned first."""
+        """Return the names by kind; containers are treated as pruned first."""
         names: dict[str, list[str]] = {}
         leaving: set[str] = set()
         if "containers" in kinds:

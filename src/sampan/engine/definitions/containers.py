@@ -29,7 +29,10 @@ class ContainerDefinitions(ContainerVerb, kw_only=True):
     creator: Creator
 
     def list_lasting(self) -> list[Container]:
-        """Return one container for each name, without tasks, runs of jobs and those with `--rm`."""
+        """Return one container per name, excluding swarm tasks, job runs and `--rm` containers.
+
+        Containers that are being removed are excluded too.
+        """
         return [
             container
             for container in self.registry.list()
@@ -65,12 +68,12 @@ class ContainerDefinitions(ContainerVerb, kw_only=True):
         )
 
     def _name(self, text: str) -> str:
-        """Return the name by which users know a container; `text` if there is none."""
+        """Return the user-visible name of a container, or `reference` if it does not exist."""
         container = self.registry.find(text)
         return container.known_name if container else text
 
     def _export_host(self, container: Container) -> HostSettings:
-        """Return today's host settings, with names for ids and without this engine's defaults."""
+        """Return the current host config, with names for IDs and without this engine's defaults."""
         host = name_references(container.host, self._name)
         defaults = self.creator.defaults
         share = container.share
@@ -96,11 +99,15 @@ class ContainerDefinitions(ContainerVerb, kw_only=True):
         )
 
     def _read_stored(self, container: Container) -> tuple[ContainerConfig, list[InjectedFile]]:
-        """Return the creator's settings and the injected files. Blocks."""
+        """Return the user-specified config and the injected files.
+
+        Blocks. For a Compose container stored by an earlier version, also detects the injected
+        files in its writable layer.
+        """
         files = injected.read_files(self.paths.home(container.id))
         own = container.own_config or self._recover_settings(container)
         if not container.own_config and f"{COMPOSE}service" in container.given_labels:
-            with suppress(NotFound, FileNotFoundError):  # it is just being removed
+            with suppress(NotFound, FileNotFoundError):  # the container is being removed
                 upper = self.creator.rootfs.snapshots.upper(container.id)
                 detected = injected.detect_files(
                     upper, container.created_ns, container.state.started_ns
@@ -109,10 +116,10 @@ class ContainerDefinitions(ContainerVerb, kw_only=True):
         return replace(own, Image=container.image_name, Labels=dict(container.given_labels)), files
 
     def _recover_settings(self, container: Container) -> ContainerConfig:
-        """Return the creator's settings of a container that an earlier version stored. Blocks."""
+        """Reconstruct the user-specified config of a container from an earlier version. Blocks."""
         image = ImageRunConfig()
         config = container.config
-        with suppress(NotFound):  # it was removed by force
+        with suppress(NotFound):  # the image was force-removed
             image = self.creator.images.get(container.image_id).spec.config
         if container.request:
             return read_own_settings(container.request, image)
@@ -125,7 +132,7 @@ class ContainerDefinitions(ContainerVerb, kw_only=True):
     async def correct_labels(self) -> None:
         """Stop treating image labels as user labels in earlier versions' records.
 
-        Call at startup.
+        Call at startup. Updates the records in the registry without saving them.
         """
         for container in self.registry.list_all():
             if container.own_config is None:
@@ -164,7 +171,8 @@ async def plan_again(
 ) -> PlannedContainer:
     """Plan the container of a definition, for `Creator.make_all`. Raises as `Creator.plan` does.
 
-    If a container whose volumes it shares is gone, it gets the mounts that it had from that one.
+    If a container whose volumes it shares is gone, the new container gets the mounts that it had
+    inherited from it. Anonymous volumes keep their names.
     """
     request = definition.Request
     name = definition.Name
@@ -212,7 +220,10 @@ async def plan_again(
 
 
 def _inject(files: list[InjectedFile], container: Container, home: Path, root: Path) -> None:
-    """Write the files into a new root; those that are in volumes are there already. Blocks."""
+    """Store the files in `home` and write them into a new root file system.
+
+    Blocks. Files below a mount are not written, because the volume already contains them.
+    """
     injected.keep_files(home, files)
     for file in files:
         if not any(Path(file.Path).is_relative_to(point.destination) for point in container.mounts):

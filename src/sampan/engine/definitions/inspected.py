@@ -1,6 +1,6 @@
-"""Make definitions from `inspect` answers: Docker's, or those in backups of earlier versions. Pure.
+"""Build definitions from `inspect` responses of Docker or of earlier versions' backups. Pure.
 
-Ids and addresses that the other engine assigned are left out.
+IDs and addresses that the other engine assigned are omitted.
 """
 
 from collections.abc import Callable, Mapping
@@ -35,7 +35,7 @@ class _Networking(Wire, frozen=True, kw_only=True):
 
 
 class InspectedContainer(Wire, frozen=True, kw_only=True):
-    """The members of a container's `inspect` that define it; `codec.convert` reads them."""
+    """The fields of an `inspect` response that define a container; `codec.convert` reads them."""
 
     Id: str
     Name: str
@@ -61,11 +61,12 @@ def define_container(
         NetworkMode=names.get(host.NetworkMode, host.NetworkMode),
         Links=[f"{name}:{alias.rpartition('/')[2]}" for name, _, alias in links] or None,
         Runtime="" if host.Runtime == default_runtime else host.Runtime,
-        MaskedPaths=None if host.MaskedPaths else host.MaskedPaths,  # today's default hides more
+        # The current default masks more.
+        MaskedPaths=None if host.MaskedPaths else host.MaskedPaths,
         ReadonlyPaths=None if host.ReadonlyPaths else host.ReadonlyPaths,
     )
     own, hostname = split_hostname(subtract_image(container.Config, image), container.Id, host)
-    if host.NetworkMode.startswith("container:"):  # they are the other container's
+    if host.NetworkMode.startswith("container:"):  # these settings belong to the other container
         own = replace(own, Domainname="", ExposedPorts=None)
         host = replace(host, PortBindings=None)
     endpoints = {
@@ -105,7 +106,7 @@ def split_hostname(
 
 
 def name_references(host: HostSettings, name: Callable[[str], str]) -> HostSettings:
-    """Apply `name` to the containers whose namespaces or volumes these settings share."""
+    """Apply `resolve` to each container whose namespaces or volumes these settings share."""
 
     def convert(mode: str) -> str:
         kind, _, other = mode.partition(":")
@@ -122,7 +123,7 @@ def name_references(host: HostSettings, name: Callable[[str], str]) -> HostSetti
 
 
 def define_volume(volume: VolumeView) -> VolumeCreate:
-    """Return the request for a volume, without `size`, which only Docker on XFS has."""
+    """Return the create request for a volume, without `size`, which only Docker on XFS has."""
     options = {key: text for key, text in (volume.Options or {}).items() if key != "size"}
     return VolumeCreate(
         Name=volume.Name, Driver=volume.Driver, DriverOpts=options, Labels=volume.Labels
@@ -130,7 +131,7 @@ def define_volume(volume: VolumeView) -> VolumeCreate:
 
 
 def define_network(network: NetworkView) -> NetworkCreate:
-    """Return the request for a network with the same subnets."""
+    """Return the create request for a network with the same subnets."""
     if network.ConfigFrom.Network:  # all other settings come from that network
         return NetworkCreate(
             Name=network.Name, Driver=network.Driver, ConfigFrom=network.ConfigFrom

@@ -16,7 +16,7 @@ UpdateDocuments = dict[str, dict[str, str]]
 
 
 class ResolvedMount(Wire, frozen=True, kw_only=True):
-    """A mount as the container has it. `Source` is a host's path, `Name` a volume's name."""
+    """A container's effective mount. `Source` is a host path, `Name` a volume name."""
 
     Type: str = ""
     Source: str = ""
@@ -28,11 +28,11 @@ class ResolvedMount(Wire, frozen=True, kw_only=True):
 
 
 class ContainerDefinition(Wire, frozen=True, kw_only=True):
-    """A container: `Request` has its creator's settings and labels, and none of its image's.
+    """A container. `Request` has the user's settings and labels, not those of its image.
 
-    `ImageId` stands in for the request's image, whose name the container still shows. `Hostname`
-    is the one that the engine chose; some databases name their files after it. `Mounts` gives
-    the anonymous volumes their names.
+    `ImageId` overrides the request's image, whose name the container still shows. `Hostname` is the
+    hostname that the engine generated; some databases name their files after it. `Mounts` provides
+    the names of the anonymous volumes.
     """
 
     Id: str = ""

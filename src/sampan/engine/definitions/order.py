@@ -1,4 +1,4 @@
-"""The order in which containers are created and started again. Pure."""
+"""The order in which containers are recreated and restarted. Pure."""
 
 from collections.abc import Callable, Iterable, Sequence
 
@@ -15,9 +15,10 @@ def order_to_create(containers: Definitions) -> list[ContainerDefinition]:
 
 
 def order_to_start(containers: Definitions) -> list[ContainerDefinition]:
-    """Order containers as they were started, each after those that it needs.
+    """Sort containers by their last start time, each after its dependencies.
 
-    Those with fixed addresses come first, so that no other container gets such an address.
+    Containers with static IPv4 addresses come first, so that no other container takes such an
+    address.
     """
 
     def rank(definition: ContainerDefinition) -> tuple[bool, int]:

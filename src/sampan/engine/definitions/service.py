@@ -33,7 +33,7 @@ class UpdateState(Protocol):
 
 
 class DefinitionService(Collaborator, kw_only=True):
-    """`logins` is the engine's config.json."""
+    """Exports and imports definitions. `logins` is the path of the engine's config.json."""
 
     containers: ContainerDefinitions
     volumes: Volumes
@@ -79,8 +79,9 @@ class DefinitionService(Collaborator, kw_only=True):
     async def create(self, wanted: EngineDefinitions) -> list[str]:
         """Create the objects whose names are free, each atomically; start no container.
 
-        Stops at the first failure, and is safe to repeat. A job first runs at its next scheduled
-        time. Returns a warning for each network that got another subnet.
+        Also restores the state of automatic updates and adds registry logins. Stops at the first
+        failure, and is safe to repeat. A job first runs at its next scheduled time. Returns a
+        warning for each network that got another subnet.
         """
         warnings = []
         if wanted.Updates:

@@ -1,6 +1,6 @@
 """Perform the steps of a change (steps.py) on the engine's containers.
 
-A crash can interrupt any step, so each one first looks at what is done already. A migration or a
+A crash can interrupt any step, so each step first checks what is already done. A migration or a
 hook that may have begun, and whose result is unknown, fails the change instead of running twice.
 """
 
@@ -37,6 +37,7 @@ SETTLE_S = 0.5  # for `up --wait`, a container that exits this early doesn't cou
 
 
 class ResultUnknown(Conflict):
+    """The daemon stopped as a migration or hook began, so it may or may not have run."""
     def __init__(self, what: str) -> None:
         super().__init__(f"the engine stopped as {what} began, so it was not run again")
 
@@ -51,6 +52,7 @@ class StepActions(ContainerVerb, kw_only=True):
     jobs: ChangeJobs
 
     async def perform(self, run: ChangeRun, step: DeployStep) -> None:
+        """Run one step. Never returns if the engine is shutting down: the next daemon resumes."""
         actions: dict[StepKind, Callable[[ChangeRun, DeployStep], Awaitable[None]]] = {
             StepKind.SNAPSHOT: self._take_snapshots,
             StepKind.RESTORE_DATA: self._restore_data,
@@ -79,7 +81,10 @@ class StepActions(ContainerVerb, kw_only=True):
             await self._hold_during_shutdown(run)
 
     async def _hold_during_shutdown(self, run: ChangeRun) -> None:
-        """If the engine is stopping all containers, wait for its exit: the next daemon resumes."""
+        """If the engine is stopping all containers, close the run and block until the daemon exits.
+
+        The next daemon resumes the change.
+        """
         members = [
             member for member in self.registry.list_all() if member.history_key == run.intent.key
         ]
@@ -88,14 +93,17 @@ class StepActions(ContainerVerb, kw_only=True):
             await asyncio.Future()
 
     def prepare_resumption(self, run: ChangeRun) -> None:
-        """Restore the data again if a restart policy has started the withdrawn version on it."""
+        """Mark the data restore as not done if a rolled-back container has run on the data since.
+
+        A restart policy can start that container while the change is interrupted.
+        """
         replaced = [member for member in run.target.containers if member.is_new]
         for old in filter(None, map(self.containers.find_old, replaced)):
             if old.state.running or self._has_run_on_data(run, old):
                 run.progress.done.discard(StepKind.RESTORE_DATA)
 
     async def settle(self, run: ChangeRun) -> None:
-        """Clean up after the updates that have begun and not finished."""
+        """Clean up after replacements that began but did not finish; record errors in `run`."""
         for step in run.steps.values():
             is_unfinished = step.id in run.progress.attempts and step.id not in run.progress.done
             if step.kind is StepKind.REPLACE and is_unfinished:
@@ -122,7 +130,7 @@ class StepActions(ContainerVerb, kw_only=True):
         await self.take_snapshots(run)
 
     async def take_snapshots(self, run: ChangeRun) -> None:
-        """Snapshot the data of the replaced services that ask for it, and of their dependencies."""
+        """Snapshot the data of the replaced services that request it, and of their dependencies."""
         saved: list[Container] = []
         for service in run.target.Services:
             if service.WantsSnapshot:
@@ -140,6 +148,7 @@ class StepActions(ContainerVerb, kw_only=True):
         )
 
     async def _restore_data(self, run: ChangeRun, step: DeployStep) -> None:
+        """Save the start times of the old containers in the progress, then restore the data."""
         assert run.intent.data is not None
         for member in run.target.containers:
             await self.containers.await_decided(member)
@@ -158,6 +167,7 @@ class StepActions(ContainerVerb, kw_only=True):
     # --- creating and removing --------------------------------------------------------------------
 
     async def _remove(self, run: ChangeRun, step: DeployStep) -> None:
+        """Stop and remove the conflicting containers or the orphans, depending on the step."""
         services = {service.Name: service for service in run.target.Services}
 
         async def remove(container: Container) -> None:
@@ -186,6 +196,7 @@ class StepActions(ContainerVerb, kw_only=True):
     async def _create_replica(
         self, run: ChangeRun, service: TargetService, member: TargetContainer
     ) -> None:
+        """Create or recreate one container and copy its files into it, without starting it."""
         containers = self.containers
         template = get_template(member)
         await containers.await_decided(member)
@@ -205,6 +216,12 @@ class StepActions(ContainerVerb, kw_only=True):
     async def _recreate(
         self, run: ChangeRun, service: TargetService, member: TargetContainer, old: Container
     ) -> None:
+        """Stop `old` and replace it with a new container that is not started yet.
+
+        Runs the `pre_stop` hooks first. If the replacement fails, restarts `old` if it was running,
+        unless the change restores data or is aborted. Records a failure in `run` if `old` has run
+        on the restored data.
+        """
         containers = self.containers
         old = await containers.replacer.stopper.wait_settled(old.id)
         if self._has_run_on_data(run, old):
@@ -215,7 +232,7 @@ class StepActions(ContainerVerb, kw_only=True):
             run.fail(DATA_OVERWRITTEN, Conflict(text, hint="run the same rollback again"))
         if run.is_resumed:
             await self.journal.note_retry(run.intent, old)
-        if old.state.status == "running":  # first, because a hook may fail or need the sharers
+        if old.state.status == "running":  # first: a hook may fail or need the PID sharers
             await containers.run_hooks(service, old, service.Hooks.PreStop)
         await self._stop_pid_sharers(run, old)
         await containers.stop(run, old)
@@ -241,6 +258,10 @@ class StepActions(ContainerVerb, kw_only=True):
     # --- starting ---------------------------------------------------------------------------------
 
     async def _await_dependencies(self, run: ChangeRun, step: DeployStep) -> None:
+        """Wait for the `depends_on` conditions of the step's service and the rest of its unit.
+
+        Skips a dependency if neither service changes.
+        """
         units = map_units(run.target)
         unit = {step.service, *(name for name, owner in units.items() if owner == step.service)}
         changed = {service.Name for service in run.target.Services if not service.is_kept}
@@ -266,6 +287,7 @@ class StepActions(ContainerVerb, kw_only=True):
                 await self.containers.remove(finished, volumes=True)
 
     async def _start_hook(self, run: ChangeRun, hook: TargetContainer, mark: str) -> None:
+        """Remove any leftover hook container, then create and start a new one."""
         run.check_wanted()
         leftover = self.registry.find(hook.Name)
         if (
@@ -278,11 +300,16 @@ class StepActions(ContainerVerb, kw_only=True):
         request = self.containers.resolve(run, template)
         container = await self.containers.create(hook.Name, template, request)
         await self.containers.copy_files(container, template)
+        # Save the attempt before the start, so that a crash cannot make the hook run twice.
         run.progress.attempts[mark] = 1
         await run.save()
         await self.containers.start(container)
 
     async def _await_hook(self, hook: TargetContainer, title: str) -> None:
+        """Wait for a hook to exit.
+
+        Raises Conflict if it failed, and ResultUnknown if it never started.
+        """
         await poll(lambda: not self.registry.get(hook.Name).state.running)
         container = self.registry.get(hook.Name)
         if not container.state.started_ns:
@@ -296,6 +323,10 @@ class StepActions(ContainerVerb, kw_only=True):
         return container.state.started_ns != run.intent.starts_ns.get(container.id, 0)
 
     async def _start(self, run: ChangeRun, step: DeployStep) -> None:
+        """Start the service's containers; a repeated step skips those that have started.
+
+        Raises ResultUnknown if a repeated step would start a migration.
+        """
         is_migration = run.get_service(step.service).IsMigration
 
         async def start(container: Container) -> None:
@@ -312,6 +343,7 @@ class StepActions(ContainerVerb, kw_only=True):
         await together(*map(start, self._list_current(run, step, STARTED_ACTIONS)))
 
     async def _run_post_start(self, run: ChangeRun, step: DeployStep) -> None:
+        """Run the service's `post_start` hooks. Raises ResultUnknown if the step is repeated."""
         service = run.get_service(step.service)
         if run.is_repeated(step):
             raise ResultUnknown(f"a post_start hook of {service.Name}")
@@ -319,6 +351,7 @@ class StepActions(ContainerVerb, kw_only=True):
             await self.containers.run_hooks(service, container, service.Hooks.PostStart)
 
     async def _restart(self, run: ChangeRun, step: DeployStep) -> None:
+        """Stop and start the service's containers, with their `pre_stop` and `post_start` hooks."""
         service = run.get_service(step.service)
         for container in self._list_current(run, step, [TargetAction.RESTART]):
             with run.reporting(container.name, "Stopping", "Stopped"):
@@ -331,10 +364,12 @@ class StepActions(ContainerVerb, kw_only=True):
     # --- checking ---------------------------------------------------------------------------------
 
     async def _await_drained(self, run: ChangeRun, step: DeployStep) -> None:
+        """Wait until the service's replaced containers have been removed."""
         replaced = run.get_service(step.service).list_with(TargetAction.REPLACE)
         await poll(lambda: not any(member.Id in self.registry for member in replaced))
 
     async def _check(self, run: ChangeRun, step: DeployStep) -> None:
+        """Run the readiness check of each started container, and report its progress."""
         async def check(container: Container) -> None:
             lines: list[str] = []
 
@@ -353,7 +388,10 @@ class StepActions(ContainerVerb, kw_only=True):
         await together(*map(check, self._list_current(run, step, STARTED_ACTIONS)))
 
     async def _verify(self, run: ChangeRun, _step: DeployStep) -> None:
-        """Raise Conflict unless the whole target is in place, and no updated container has died."""
+        """Raise Conflict unless the whole target is installed and no updated container has died.
+
+        With `up --wait`, also waits until each container is running or healthy, or has completed.
+        """
         units = map_units(run.target)
         if run.target.Wait:
             await asyncio.sleep(SETTLE_S)

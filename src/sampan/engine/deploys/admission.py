@@ -1,4 +1,4 @@
-"""Check a target against the engine, and turn it into the intent of a change. Changes nothing."""
+"""Validate a target against the engine and build the intent of a change. Changes no container."""
 
 from collections.abc import Sequence
 
@@ -47,7 +47,9 @@ class ChangeAdmission(ContainerVerb, kw_only=True):
     async def admit(self, key: str, request: DeployRequest) -> tuple[ChangeIntent, list[str]]:
         """Return the intent and any warnings.
 
-        Raises ProjectChanged if the plan is out of date, and the errors of a container's creation.
+        Unless the request is a rollback, may first mark the last failed change as done if its
+        target now works. Raises ProjectChanged if the plan is out of date, and the errors of
+        creating a container.
         """
         if request.Command != ROLLBACK:
             await self.journal.review(key)
@@ -94,6 +96,7 @@ class ChangeAdmission(ContainerVerb, kw_only=True):
         entries: Sequence[ProjectChange],
         members: Sequence[Container],
     ) -> None:
+        """Raise ProjectChanged if the history or the containers changed since the plan."""
         named = [member.Id for member in request.Target.containers if member.Id]
         last = entries[-1].Number if entries else 0
         has_unseen = {member.id for member in members} - set(request.Seen)
@@ -107,7 +110,10 @@ class ChangeAdmission(ContainerVerb, kw_only=True):
     # --- the new containers -----------------------------------------------------------------------
 
     async def _pin_images(self, request: DeployRequest, warnings: list[str]) -> DeployTarget:
-        """Check every new container, and fix its image ID, since tags can move during a change."""
+        """Validate every new container and pin its image ID, since tags can move during a change.
+
+        Appends to `warnings`.
+        """
         services = []
         for service in request.Target.Services:
             containers = [
@@ -125,6 +131,10 @@ class ChangeAdmission(ContainerVerb, kw_only=True):
     async def _pin_image(
         self, request: DeployRequest, member: TargetContainer, warnings: list[str]
     ) -> TargetContainer:
+        """Validate a new container and return it with its image ID pinned.
+
+        Appends to `warnings`. Raises InvalidArgument if the member has no template.
+        """
         if (template := member.Template) is None:
             raise InvalidArgument(f"the target has no template for the new container {member.Name}")
         config = self._drop_future_references(template.Config, request.Target)
@@ -156,6 +166,7 @@ class ChangeAdmission(ContainerVerb, kw_only=True):
         return replace(config, HostConfig=host, NetworkingConfig=NetworkingRequest())
 
     async def _list_stop_first(self, target: DeployTarget) -> list[str]:
+        """Return the services whose old containers must stop before the new ones start."""
         services = set(map_units(target).values())
         for service in target.Services:
             for member in service.list_with(TargetAction.REPLACE)[:1]:

@@ -1,8 +1,8 @@
 """Wait for the conditions of `depends_on` and `up --wait`, with Docker Compose's messages.
 
 An unhealthy or exited container fails at once. A container in a restart loop fails only after a
-minute, because it may be waiting for a slow dependency. The client applies the same rules where it
-takes the steps itself (compose/apply/conditions.py).
+minute, because it may be waiting for a slow dependency. The client applies the same rules when it
+runs the steps itself (compose/apply/conditions.py).
 """
 
 import asyncio
@@ -61,7 +61,11 @@ class ChangeConditions(ContainerVerb, kw_only=True):
     async def await_dependency(
         self, run: ChangeRun, service: str, dependency: TargetDependency
     ) -> None:
-        """Wait for one entry of `depends_on`. An optional dependency only causes a warning."""
+        """Wait for one entry of `depends_on`.
+
+        Raises Conflict if a required dependency is missing or fails; an optional dependency only
+        causes a warning. Raises Unavailable after the wait timeout.
+        """
         if dependency.Condition not in {HEALTHY, COMPLETED}:
             return
         project = ProjectReplicas(run.intent.key, self.registry.list())
@@ -81,7 +85,10 @@ class ChangeConditions(ContainerVerb, kw_only=True):
                     raise ConditionFailed(f"dependency failed to start: {error.message}") from error
 
     async def await_condition(self, run: ChangeRun, container: Container, condition: str) -> None:
-        """Raises ConditionFailed with the last log lines, and Unavailable after the timeout."""
+        """Wait until the container meets the condition, and report the progress.
+
+        Raises ConditionFailed with the last log lines, and Unavailable after the timeout.
+        """
         reached = "Exited" if condition == COMPLETED else "Healthy"
         with run.reporting(container.known_name, "Waiting", reached):
             try:
@@ -94,6 +101,11 @@ class ChangeConditions(ContainerVerb, kw_only=True):
                 raise ConditionFailed(f"{error.message}{log}") from error
 
     async def _poll(self, container: Container, condition: str, timeout_s: float) -> None:
+        """Poll until the condition holds; a `timeout_s` of 0 means no timeout.
+
+        Raises ConditionFailed if it never can hold or the container is in a restart loop, and
+        Unavailable after the timeout.
+        """
         begun_s = time.monotonic()
         while not is_met(
             current := await self.undoer.stopper.wait_settled(container.id), condition

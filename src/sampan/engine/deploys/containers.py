@@ -45,7 +45,7 @@ class ChangeContainers(ContainerVerb, kw_only=True):
     execs: Execs
 
     def find_old(self, member: TargetContainer) -> Container | None:
-        """Return the container that had the member's name at first, unless it is replaced."""
+        """Return the member's original container, or None if it is gone or has been replaced."""
         container = self.registry.find(member.Id) if member.Id else None
         return None if container is None or container.succession else container
 
@@ -76,9 +76,10 @@ class ChangeContainers(ContainerVerb, kw_only=True):
     def resolve(
         self, run: ChangeRun, template: ContainerTemplate, new_ids: Mapping[str, str] | None = None
     ) -> CreateRequest:
-        """Return the create request, with IDs for the project's containers that it shares with.
+        """Return the create request, with shared project containers referenced by ID.
 
-        `new_ids` are new containers that don't have their final names yet.
+        `new_ids` are new containers that don't have their final names yet. If the template has a
+        `HashText`, also computes the config-hash label.
         """
         request = template.Config
         ids = {}
@@ -131,19 +132,24 @@ class ChangeContainers(ContainerVerb, kw_only=True):
             )
 
     async def start(self, container: Container) -> None:
+        """Start a container, unless it is already running."""
         with suppress(NotModified):
             await self.replacer.starter.start(container.id)
 
     async def stop(
         self, run: ChangeRun, container: Container, service: TargetService | None = None
     ) -> None:
-        """Stop a container, after the `pre_stop` hooks of its `service`."""
+        """Stop a container, after the `pre_stop` hooks of `service`.
+
+        Ignores a container that is already stopped or removed.
+        """
         if service and container.state.status == "running":
             await self.run_hooks(service, container, service.Hooks.PreStop)
         with suppress(NotModified, NotFound):
             await self.replacer.stopper.stop(container.id, run.target.StopTimeout)
 
     async def remove(self, container: Container, *, volumes: bool = False) -> None:
+        """Force-remove a container, unless it is already gone or being removed."""
         with suppress(NotFound, RemovalInProgress):
             await self.replacer.remover.remove(container.id, force=True, volumes=volumes)
 

@@ -63,7 +63,10 @@ class ChangeJobs(Collaborator, kw_only=True):
             return ""
 
     async def switch(self, run: ChangeRun) -> None:
-        """Create, replace and remove jobs as the target says. Idempotent."""
+        """Create, replace and remove jobs to match the target, and publish an event for each.
+
+        Idempotent. Raises AlreadyExists if a job outside the project has the same name.
+        """
         own = await self.map_current(run.intent.key)
         records = await self.workers.run(self.store.load)
         foreign = {record.job.name for record in records if not record.removal} - own.keys()

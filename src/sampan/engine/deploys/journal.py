@@ -56,7 +56,10 @@ class ChangeJournal(ContainerVerb, kw_only=True):
         return next((entry for entry in entries if entry.Id == identifier), None)
 
     async def load(self) -> list[ChangeRun]:
-        """Return the changes that an earlier daemon left running. Raises Unsupported."""
+        """Return the changes that an earlier daemon left running.
+
+        Raises Unsupported if a newer version of Sampan began one.
+        """
         bodies = dict(await self.workers.run(self.documents.all))
         runs = []
         for name in filter(lambda name: name.startswith("intent/"), bodies):
@@ -68,9 +71,11 @@ class ChangeJournal(ContainerVerb, kw_only=True):
         return runs
 
     async def commit(self, run: ChangeRun) -> None:
+        """Store the intent and the first progress in one write. This is the commit point."""
         await self._write(run, {f"intent/{run.intent.key}": msgspec.json.encode(run.intent)})
 
     async def save(self, run: ChangeRun) -> None:
+        """Store the run's progress, unless the run is over."""
         await self._write(run, {})
 
     async def _write(self, run: ChangeRun, bodies: dict[str, bytes]) -> None:
@@ -82,15 +87,16 @@ class ChangeJournal(ContainerVerb, kw_only=True):
         await pass_point(StoppingPoint.CHANGE_SAVED)
 
     async def discard(self, key: str) -> None:
+        """Delete the stored intent and progress of a change."""
         async with self._writing:
             await self.workers.run(self.documents.remove_many, [f"intent/{key}", f"progress/{key}"])
 
     async def begin_entry(self, intent: ChangeIntent) -> None:
-        """Add the change to the history, unless it is there."""
+        """Add the change to the history, unless it already has an entry."""
         await self.histories.edit(intent.key, lambda entries: _ensure_entry(entries, intent))
 
     async def note_retry(self, intent: ChangeIntent, old: Container) -> None:
-        """Record a container again, whose update was undone because the daemon stopped.
+        """List a container as replaced again, after a daemon restart undid its update.
 
         Raises Conflict if the update was undone because the new version failed.
         """
@@ -113,7 +119,10 @@ class ChangeJournal(ContainerVerb, kw_only=True):
         await self.histories.edit(intent.key, lambda entries: list(map(retry, entries)))
 
     async def conclude(self, run: ChangeRun) -> None:
-        """Give the change's entry its result; on a full disk, only in memory. Idempotent."""
+        """Write the result to the change's history entry; on a full disk, only in memory.
+
+        A complete change also marks the earlier failures that it covers as settled. Idempotent.
+        """
         intent = run.intent
         has_jobs = intent.entry.Jobs or intent.entry.JobImages or intent.target.Jobs
         jobs = await self.jobs.map_current(intent.key) if has_jobs else {}
@@ -170,9 +179,9 @@ class ChangeJournal(ContainerVerb, kw_only=True):
         return False
 
     async def review(self, key: str) -> None:
-        """Before a deploy, accept the last change if it failed but its whole target now works.
+        """Before a deploy, mark the last change as done if it failed but its target now works.
 
-        For example, its user has freed a port and run `start`.
+        For example, the user has freed a port and run `start`.
         """
         entries = self.histories.list_entries(key)
         if not entries or not is_unsettled(last := entries[-1]):

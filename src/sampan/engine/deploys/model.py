@@ -1,6 +1,7 @@
-"""The stored records of a running change. They are deleted when the change ends.
+"""The stored records of a running change. They are deleted when the change finishes.
 
-The intent is written once. The progress is written before and after each step that acts.
+The intent is written once. The progress is written before and after each step that has side
+effects.
 """
 
 from enum import StrEnum
@@ -23,9 +24,9 @@ class ChangeIntent(Struct, frozen=True, kw_only=True):
     target: DeployTarget
     driver: ChangeDriver = ChangeDriver.ENGINE
     cause: Cause = Cause()
-    trash_client: str = ""  # in whose name removed containers go to the trash
+    trash_client: str = ""  # the client that the trash records for removed containers
     data: DataRollbackRequest | None = None  # names containers by name, since their IDs change
-    digest: str = ""  # of the release that an automatic update installs
+    digest: str = ""  # the image digest that an automatic update installs
     stop_first: tuple[str, ...] = ()  # services whose old containers are expected to stop first
     early_removals: tuple[str, ...] = ()  # IDs of removed containers that new ones conflict with
     can_roll_back: bool = False  # it is atomic, and no earlier failure forbids a rollback
@@ -53,7 +54,7 @@ class ChangeProgress(Struct, kw_only=True):
 
 
 class ChangeCancelled(Conflict):
-    """A step has ended early, because its change was cancelled or has failed elsewhere."""
+    """A step has stopped early, because its change was cancelled or has failed elsewhere."""
 
 
 class ProjectChanged(Conflict):

@@ -25,9 +25,10 @@ DATA_OVERWRITTEN = "data overwritten"  # a key of `ChangeProgress.failures`
 
 
 class ReplicaFacts(Struct, frozen=True):
+    """A replica's state. `has_started` is true if the container has ever started."""
     id: str
     is_running: bool
-    has_started: bool  # ever
+    has_started: bool
 
 
 Replicas = Mapping[str, ReplicaFacts]  # the project's visible containers, by name
@@ -93,7 +94,7 @@ def _has_migrated(run: ChangeRun, service: TargetService, replicas: Replicas) ->
 def _list_failures(
     run: ChangeRun, entry: ProjectChange, behind: Sequence[str], reason: str
 ) -> list[FailedUpdate]:
-    """Return the failed updates. After a migration, each service that is left behind counts."""
+    """Return the failed updates. After a migration, each outdated service counts as failed."""
     if entry.Rollback or (entry.Failed and not entry.HasMigrated):
         return entry.Failed
     failures = [replace(failure, LeftTraces=True) for failure in entry.Failed]
@@ -106,6 +107,7 @@ def _list_failures(
 
 
 def _list_suspended(run: ChangeRun, replicas: Replicas) -> list[str]:
+    """Return the services that the change stopped temporarily and did not start again."""
     if run.progress.cancel is CancelMode.ABORT:  # the user wants them stopped
         return []
     stopped = {name for name, replica in replicas.items() if not replica.is_running}
@@ -120,6 +122,7 @@ def _list_suspended(run: ChangeRun, replicas: Replicas) -> list[str]:
 
 
 def _list_unstarted(run: ChangeRun, replicas: Replicas) -> list[str]:
+    """Return the containers and jobs that an incomplete change failed to start or schedule."""
     if run.intent.driver is not ChangeDriver.ENGINE and not run.progress.cancel:
         return []  # the recorder reports a failed start
     names = []
@@ -157,7 +160,10 @@ def _explain_one_way(run: ChangeRun, entry: ProjectChange, replicas: Replicas) -
 
 
 def settle_earlier(run: ChangeRun, change: ProjectChange, present: set[str]) -> ProjectChange:
-    """Mark a failure as settled, if a later change covers the `present` services it touched."""
+    """Return a failed `change` as settled, if `run` covers the existing services it touched.
+
+    Otherwise returns `change` itself.
+    """
     covered = {service.Name for service in run.target.Services} | list_touched(run.intent.entry)
     covered |= {name_job(job.Name) for job in run.target.Jobs}
     if rollback := run.intent.entry.Rollback:
@@ -179,7 +185,10 @@ def _list_since_release(changes: Sequence[ProjectChange]) -> list[ProjectChange]
 
 
 def wants_rollback(run: ChangeRun, changes: Sequence[ProjectChange]) -> bool:
-    """Return whether an atomic change has ended with the project away from its last release."""
+    """Return whether an atomic change left the project partially changed since its last release.
+
+    Returns False if the change was cancelled in a mode that declines a rollback.
+    """
     is_declined = run.progress.cancel in {CancelMode.YIELD, CancelMode.ABORT}
     is_half_done = bool(list_half_done(_list_since_release(changes)))
     return run.target.IsAtomic and is_half_done and not is_declined

@@ -1,6 +1,6 @@
 """Update the running replicas of one service, one at a time, through engine/updates.
 
-The step ends when the last replica has switched. Its old container drains in the background.
+The step finishes when the last replica has switched. Its old container drains in the background.
 """
 
 import asyncio
@@ -21,7 +21,7 @@ from sampan.errors import Conflict, SampanError
 from sampan.wire.execs import ExecCreate
 from sampan.wire.projects.deploys import TargetAction, TargetContainer
 
-RECONNECT_S = 120.0  # for a container whose network's owner has just been replaced
+RECONNECT_S = 120.0  # for a container whose network namespace owner has just been replaced
 HOOK_LIMIT_S = 300.0
 _STAGE_TEXTS = {
     "started": "Waiting",
@@ -45,11 +45,11 @@ class ServiceReplacement:
         self._members = unit.owner.list_with(TargetAction.REPLACE)
 
     async def replace_all(self) -> None:
-        """Replace the replicas that are still old. Raises as `Replacer.replace` does."""
+        """Replace the outdated replicas, one at a time. Raises as `Replacer.replace` does."""
         retirement = None
         await self.settle()
         for member in self._members:
-            if retirement:  # at most one replica exists twice
+            if retirement:  # only one replica at a time has two containers
                 await asyncio.wait([retirement])
             if self._containers.find_old(member):
                 async with AsyncExitStack() as stack:
@@ -58,7 +58,7 @@ class ServiceReplacement:
                     retirement = await self._replace(member)
             new = self._containers.get_installed(member)
             if not new.state.started_ns and self._run.progress.cancel is not CancelMode.ABORT:
-                # The old container wasn't running, so the new one wasn't tried.
+                # The old container wasn't running, so the update didn't start the new one.
                 await self._containers.start(new)
                 await self._run_hooks(new, self._service.Hooks.PostStart)
                 await self._unit.stop_old()
@@ -67,7 +67,11 @@ class ServiceReplacement:
         await self._unit.settle()
 
     async def settle(self) -> None:
-        """Start the containers that an undone or interrupted update has left stopped."""
+        """Clean up after an undone or interrupted update.
+
+        Finishes or undoes the replacement of the sharers. If no replica of an exclusive service was
+        replaced, starts the old replicas again, unless the change is aborted.
+        """
         for member in self._members:
             await self._containers.await_decided(member)
         await self._unit.settle()
@@ -82,7 +86,12 @@ class ServiceReplacement:
                 await self._containers.start(old)
 
     async def _prepare(self, member: TargetContainer) -> Container:
-        """Return the old container, once it is in the state that the update expects."""
+        """Return the old container, once it is in the state that the update expects.
+
+        Aborts the change if a user has stopped the container. In a resumed change, starts the
+        container. For an exclusive service, stops the other replicas. Raises ChangeCancelled if the
+        change is cancelled or has failed.
+        """
         run = self._run
         await self._containers.live.starts.until(lambda: self._is_connected(member), RECONNECT_S)
         is_stopped_for_update = self._service.IsExclusive and member is not self._members[0]
@@ -109,7 +118,11 @@ class ServiceReplacement:
         )
 
     async def _replace(self, member: TargetContainer) -> asyncio.Task[None]:
-        """Wait until the new container has taken over; return the task that retires the old one."""
+        """Update one replica in a background task, and wait until the new container takes over.
+
+        Returns the task, which then drains and removes the old container. An error after the switch
+        only causes a warning. An automatic update publishes an `auto_update` event.
+        """
         run = self._run
         old = await self._prepare(member)
         template = get_template(member)
@@ -157,6 +170,10 @@ class ServiceReplacement:
     async def _handle_stage(
         self, member: TargetContainer, stage: str, container: Container, detail: str
     ) -> None:
+        """Report a stage of an update, and do its work: copy files, run hooks, switch sharers.
+
+        Cancels the update by raising if the change is aborted before the switch.
+        """
         run = self._run
         if text := _STAGE_TEXTS.get(stage):
             run.report(member.Name, f"{text}: {detail}" if detail else text)
@@ -186,6 +203,7 @@ class ServiceReplacement:
             raise UpdateCalledOff(run.progress.cancel_reason)
 
     async def _run_hooks(self, container: Container, hooks: list[ExecCreate]) -> None:
+        """Run hooks in a container. Raises Conflict if one fails or they exceed the timeout."""
         try:
             async with asyncio.timeout(HOOK_LIMIT_S):
                 await self._containers.run_hooks(self._service, container, hooks)

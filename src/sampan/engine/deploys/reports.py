@@ -1,7 +1,7 @@
 """Describe a project's releases, and report a project that is between two of them.
 
 The problem lasts while a container that the change failed to replace exists, or one that it failed
-to start hasn't run. So it also ends if Docker Compose or `start` finishes the work.
+to start hasn't run. So the problem is also resolved if Docker Compose or `start` finishes the work.
 """
 
 from collections.abc import Iterable
@@ -32,7 +32,8 @@ from sampan.wire.projects.deploys import ReleaseView
 from sampan.wire.projects.replacement import ChangeState, JobVersion, ProjectChange
 from sampan.wire.recorder.commands import join_command
 
-RESTART_WAIT_NS = 300 * NANOS  # for a released client to start the services after their data
+# For an older client to start the services after it restores their data.
+RESTART_WAIT_NS = 300 * NANOS
 
 
 class ReleaseReports(ContainerVerb, kw_only=True):
@@ -98,7 +99,7 @@ class ReleaseReports(ContainerVerb, kw_only=True):
         return problems
 
     def describe_state(self, key: str) -> str:
-        """Return what a failed or cancelled change has left and what to do next, or ""."""
+        """Describe the state after a failed or cancelled change and the next step, or return ""."""
         if half_done := self._list_open(key):
             problem = self._describe(key, half_done)
             return f"{problem.detail}: {problem.command}".removesuffix(": ")
@@ -111,6 +112,10 @@ class ReleaseReports(ContainerVerb, kw_only=True):
         return ""
 
     def _list_open(self, key: str) -> list[ProjectChange]:
+        """Return the partially applied changes, if they left containers outdated or unstarted.
+
+        Returns [] for a first deploy, and for a container without a project.
+        """
         half_done = list_half_done(self.journal.histories.list_entries(key))
         is_open = any(
             self._list_behind(entry) or self._list_unstarted(entry) for entry in half_done
@@ -123,6 +128,7 @@ class ReleaseReports(ContainerVerb, kw_only=True):
         return [container for container in containers if container and not container.succession]
 
     def _list_unstarted(self, entry: ProjectChange) -> list[str]:
+        """Return the services and jobs that the change failed to start and that are still down."""
         names = []
         for name in entry.Unstarted:
             container = self.registry.find(name)
@@ -178,7 +184,7 @@ class ReleaseReports(ContainerVerb, kw_only=True):
         return ProblemFinding(subject, what, "; ".join(parts), join_command(words), concerned)
 
     async def _find_left_stopped(self, key: str) -> list[ProblemFinding]:
-        """Find a rollback of data that has stopped services, and hasn't started them again."""
+        """Return a problem if a data rollback stopped services and didn't start them again."""
         members = self.journal.list_members(key)
         down, since_ns = await self.journal.histories.find_left_stopped(key, members)
         is_recent = since_ns > max(self._began_ns, gotime.now_ns() - RESTART_WAIT_NS)

@@ -1,7 +1,7 @@
 """Build the target of a rollback from the history. Changes nothing.
 
 Each service gets the definition that the first later change replaced. The number of replicas and
-the volumes stay. A migration service gets its previous container, but is not run.
+the volumes are retained. A migration service gets its previous container, but is not run.
 """
 
 import re
@@ -86,7 +86,10 @@ class RollbackPlanner(ContainerVerb, kw_only=True):
     journal: ChangeJournal
 
     def read_history(self, key: str) -> list[ProjectChange]:
-        """Return the history, with only the containers that were really replaced."""
+        """Return the history, with only the containers that were really replaced.
+
+        Also completes the entries of older clients. Nothing is written.
+        """
         entries = []
         for entry in self.journal.histories.list_entries(key):
             replaced = [old for old in entry.Replaced if self.journal.histories.is_replaced(old.Id)]
@@ -121,7 +124,11 @@ class RollbackPlanner(ContainerVerb, kw_only=True):
                 )
 
     async def plan(self, key: str, request: RollbackRequest) -> RollbackPlan:
-        """Raises NotFound if there is nothing to roll back to, or an image is gone."""
+        """Return the target, history record, data request and preview of a rollback.
+
+        Raises NotFound if there is nothing to roll back to or an image is gone, and Conflict if a
+        migration is running or the requested release never worked.
+        """
         entries = self.read_history(key)
         members = self.journal.list_members(key)
         awaited = {get_service(member): list_awaited(member.given_labels) for member in members}
@@ -151,6 +158,7 @@ class RollbackPlanner(ContainerVerb, kw_only=True):
         return RollbackPlan(target, choice.record, data, _preview(draft, target))
 
     async def _plan_service(self, draft: _Draft, service: str) -> None:
+        """Add the rollback of one service to `draft`: a target service, removals or a warning."""
         undone = draft.list_undone(service)
         replicas = [member for member in draft.members if get_service(member) == service]
         formers = _find_formers(undone, service)
@@ -185,6 +193,7 @@ class RollbackPlanner(ContainerVerb, kw_only=True):
         )
 
     async def _check_images(self, title: str, images: Sequence[str]) -> None:
+        """Raise NotFound if one of the images has been removed."""
         try:
             for image in images:
                 await self.workers.run(self.journal.jobs.images.get, Digest(image))
@@ -198,6 +207,7 @@ class RollbackPlanner(ContainerVerb, kw_only=True):
         old: Container,
         replicas: Sequence[Container],
     ) -> TargetContainer:
+        """Choose the action for one replica; record it in `draft.previous` if it is replaced."""
         service = get_service(old)
         current = await self.journal.histories.describe(old)
         template = self._fit(draft, former, current)
@@ -248,7 +258,7 @@ class RollbackPlanner(ContainerVerb, kw_only=True):
             HostConfig=replace(host, Mounts=mounts) if number else host,
             NetworkingConfig=NetworkingRequest(EndpointsConfig=endpoints),
         )
-        # The first release didn't record copied files, so the current ones stand in.
+        # Sampan's first release didn't record copied files, so use the current files.
         archives = (
             [] if former.Files else draft.request.Archives.get(changes.get_service(former), [])
         )
@@ -294,7 +304,7 @@ def _is_same(former: ReplacedContainer, current: ReplacedContainer) -> bool:
 
 
 def _plan_start(draft: _Draft, service: str, replicas: Sequence[Container]) -> None:
-    """Start an unchanged service that a failed change has stopped for its dependency."""
+    """Add to `draft` the start of an unchanged service that a failed change left stopped."""
     stopped = [replica for replica in replicas if not replica.state.running]
     if not stopped:
         return
@@ -316,7 +326,11 @@ def _plan_start(draft: _Draft, service: str, replicas: Sequence[Container]) -> N
 def _plan_removed(
     draft: _Draft, service: str, formers: Sequence[ReplacedContainer]
 ) -> Iterator[TargetContainer]:
-    """Yield the containers of a service that has none now, with the volumes that they had."""
+    """Yield the containers of a service that has none now, with their previous volumes.
+
+    Records them in `draft.previous`. Raises NotFound unless a change removed the service or it is a
+    migration.
+    """
     was_removed = any(
         changes.get_service(old) == service
         for entry in draft.list_undone(service)
@@ -340,7 +354,7 @@ def _plan_removed(
 
 
 def _order(services: list[TargetService]) -> list[TargetService]:
-    """Return the services with dependencies first."""
+    """Return the services with dependencies first, or unsorted if they form a cycle."""
     target = DeployTarget(Services=services)
     by_name = {service.Name: service for service in services}
     graph = {service.Name: sorted(list_needed(target, service)) for service in services}
@@ -351,6 +365,7 @@ def _order(services: list[TargetService]) -> list[TargetService]:
 
 
 def _plan_data(draft: _Draft) -> DataRollbackRequest:
+    """Return the request to restore the data. Raises NotFound if no container has a snapshot."""
     numbers = draft.choice.record.DataChanges
     recorded = {entry.Number for entry in draft.entries if entry.Replaced or entry.Failed}
     users = {

@@ -1,7 +1,7 @@
 """Choose the release and the snapshots to which a rollback returns. Pure.
 
 A rollback undoes the last change that had an effect, and the failed attempts just before it. So it
-arrives at a release that worked. If that change is an unfinished rollback, it is finished instead.
+returns to a release that worked. If that change is an unfinished rollback, it is finished instead.
 A failure that was rolled back automatically counts as if it had never happened, except for data.
 """
 
@@ -26,11 +26,11 @@ History = Sequence[ProjectChange]
 
 
 class RollbackChoice(Struct, frozen=True):
-    """`restores_data` is false if the data is to stay, or an unfinished rollback restored it."""
+    """`restores_data` is false if the data is retained, or was restored by an earlier attempt."""
 
     record: RollbackRecord
     restores_data: bool = False
-    left_ahead: tuple[str, ...] = ()  # services that stay, although their migration is undone
+    left_ahead: tuple[str, ...] = ()  # not rolled back, although their migration is undone
 
 
 class HistoryEmpty(NotFound):
@@ -39,7 +39,7 @@ class HistoryEmpty(NotFound):
 
 
 def complete_history(entries: History) -> list[ProjectChange]:
-    """Add the records that the rollbacks of released clients don't have."""
+    """Return the history with a `Rollback` record added to the rollbacks of older clients."""
     completed: list[ProjectChange] = []
     for entry in entries:
         if entry.Command == ROLLBACK and entry.Rollback is None:
@@ -136,7 +136,10 @@ def _list_undoable(change: ProjectChange, *, with_data: bool) -> set[str]:
 
 
 def _find_last(entries: History, request: RollbackRequest, service: str | None) -> ProjectChange:
-    """Return the last change with something to undo, in one service or in any."""
+    """Return the last change with something to undo, in one service or in any.
+
+    Raises NotFound if there is none.
+    """
     for entry in reversed(entries if request.WithData else drop_reverted(entries)):
         services = _list_undoable(entry, with_data=request.WithData)
         if entry.Number == request.Cancelled:
@@ -150,6 +153,7 @@ def _find_last(entries: History, request: RollbackRequest, service: str | None) 
 
 
 def _undo(entries: History, last: ProjectChange, *, with_data: bool) -> RollbackChoice:
+    """Choose how to undo the change `last`; an unfinished rollback is finished instead."""
     record = last.Rollback
     if record and last.State in {ChangeState.FAILED, ChangeState.CANCELLED} and not last.IsSettled:
         return RollbackChoice(record, with_data and not record.HasRestoredData)
@@ -175,6 +179,11 @@ def _map_data_changes(undone: History) -> dict[str, int]:
 
 
 def _choose_release(entries: History, request: RollbackRequest, number: int) -> RollbackChoice:
+    """Choose the rollback to release `number` (`--to`).
+
+    Raises NotFound if the release is unknown or a requested service has not changed since, and
+    Conflict if the change did not produce a working release.
+    """
     entry = next((entry for entry in entries if entry.Number == number), None)
     hint = "`sampan compose history` lists the releases"
     if entry is None and number != entries[0].Number - 1:
@@ -198,6 +207,7 @@ def _choose_release(entries: History, request: RollbackRequest, number: int) -> 
 
 
 def _check_existed(entries: History, release: int) -> None:
+    """Raise NotFound if `release` predates the project's first deploy."""
     if any(entry.IsFirst and entry.Number > release for entry in entries):
         raise NotFound("nothing to roll back: the project has no earlier release that worked")
 

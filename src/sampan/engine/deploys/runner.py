@@ -1,8 +1,8 @@
 """Run the steps of one change, store its progress, and publish its events.
 
-A step that acts is stored as begun before it acts, so a full disk stops the change. After a crash
-the step runs again and must first look at what it has done already. A step that only waits is not
-stored, and a cancellation interrupts it.
+A step with side effects is stored as begun before it runs, so a full disk stops the change. After a
+crash the step runs again and must first check what it has already done. A step that only waits is
+not stored, and a cancellation interrupts it.
 """
 
 import asyncio
@@ -45,7 +45,7 @@ class ChangeRun:
         self.is_over = False  # no further step will run
         self.summary = ""  # the state in which a failure has left the project
         self.retirements: list[asyncio.Task[None]] = []  # old containers that drain and stop
-        self.released = asyncio.Event()  # a client that takes the steps has finished or left
+        self.released = asyncio.Event()  # the client that runs the steps finished or left
         self.concluded = asyncio.Event()  # the result is stored, and the next change may begin
         self._save = save
         self._tasks: dict[str, asyncio.Task[None]] = {}
@@ -84,6 +84,7 @@ class ChangeRun:
             await asyncio.gather(*self._tasks.values(), return_exceptions=True)
 
     async def _attempt(self, step: DeployStep, perform: Perform) -> None:
+        """Run one step and save the progress. Records errors as failures instead of raising."""
         try:
             if step.kind.only_waits:
                 await perform(self, step)
@@ -106,6 +107,10 @@ class ChangeRun:
             await self.save()
 
     async def _begin(self, step: DeployStep) -> None:
+        """Count and save an attempt of the step, before the step runs.
+
+        Raises ChangeCancelled if the step must not begin, and Conflict after `MAX_ATTEMPTS`.
+        """
         self.check_wanted(is_update=step.is_update)
         attempts = self.progress.attempts.get(step.id, 0)
         if attempts >= MAX_ATTEMPTS:
@@ -128,6 +133,7 @@ class ChangeRun:
             raise ChangeCancelled(self.progress.cancel_reason)
 
     def fail(self, name: str, error: SampanError) -> None:
+        """Record a failure under `name`, in memory only."""
         self.progress.failures[name] = error.message
         self.errors.append(error)
 
@@ -135,7 +141,10 @@ class ChangeRun:
         await self._save(self)
 
     async def cancel(self, mode: CancelMode, reason: str) -> None:
-        """Let no further step begin. The cancellation holds even if it can't be stored."""
+        """Prevent further steps, and interrupt the steps that only wait.
+
+        The cancellation applies even if it can't be stored. An abort is never downgraded.
+        """
         if self.progress.cancel in {mode, CancelMode.ABORT}:
             return
         self.progress.cancel = mode
@@ -158,6 +167,7 @@ class ChangeRun:
     # --- events -----------------------------------------------------------------------------------
 
     def publish(self, event: ChangeEvent) -> None:
+        """Add an event for all followers, unless it repeats the last event."""
         if self.events[-1:] == [event]:  # several services wait for the same container
             return
         self.events.append(event)
@@ -173,7 +183,7 @@ class ChangeRun:
 
     @contextmanager
     def reporting(self, container: str, begun: str, done: str) -> Iterator[None]:
-        """Report `begun`, and after the block `done` or an error."""
+        """Report `start_text`, and after the block `done_text` or an error."""
         self.report(container, begun)
         try:
             yield
@@ -191,7 +201,7 @@ class ChangeRun:
         return ""
 
     def close(self) -> None:
-        """End the streams of events."""
+        """Close the event stream, so that `follow` returns."""
         self._is_closed = True
         self._has_news.set()
 
@@ -200,7 +210,10 @@ class ChangeRun:
             pass
 
     async def await_success(self) -> None:
-        """Wait for the end of the change, and raise its first error."""
+        """Wait until the change finishes, and raise its first error if it is incomplete.
+
+        Raises Unavailable if the engine shuts down first.
+        """
         await self.await_closed()
         if not self.concluded.is_set():
             raise Unavailable(
@@ -217,7 +230,7 @@ class ChangeRun:
         return [*self.errors, ChangeCancelled(text)]
 
     async def follow(self) -> AsyncIterator[ChangeEvent]:
-        """Yield all events from the first, until `close`. A slow reader delays nobody."""
+        """Yield all events from the first, until `close`. A slow reader blocks nothing."""
         position = 0
         while position < len(self.events) or not self._is_closed:
             if position == len(self.events):

@@ -1,10 +1,10 @@
 """Begin, resume, cancel and conclude the changes of all projects: at most one for each project.
 
-    admit -> COMMIT the intent -> take the steps -> write the result -> delete the intent
-                                                     '-> or replace it with an automatic rollback
+    admit -> COMMIT the intent -> run the steps -> write the result -> delete the intent
+                                                    '-> or replace it with an automatic rollback
 
 A change belongs to the daemon, so it continues without its client. The exception is a plain `up`,
-whose client takes the steps itself: that change ends when the client's request does.
+whose client runs the steps itself: that change finishes with the client's request.
 """
 
 import asyncio
@@ -63,7 +63,10 @@ class DeployService(ContainerVerb, kw_only=True):
     _admitting: set[str] = field(default_factory=set)
 
     async def resume(self) -> None:
-        """Continue the changes of an earlier daemon, and let users' commands cancel changes."""
+        """Resume an earlier daemon's changes, and subscribe to stop requests, which abort changes.
+
+        Client-driven changes are cancelled instead.
+        """
         self.live.stop_request_observers.append(self._cancel_for_stop)
         for run in await self.journal.load():
             run.is_resumed = True
@@ -81,11 +84,16 @@ class DeployService(ContainerVerb, kw_only=True):
         return key not in self._runs and key not in self._admitting
 
     def check_idle(self, key: str) -> None:
+        """Raise ProjectChanged if a change is running or being admitted."""
         if not self.is_idle(key):
             raise ProjectChanged(key)
 
     async def describe_head(self, key: str) -> ProjectHead:
-        """Return the last and the running change. Frees a project that a stalled client holds."""
+        """Return the last and the running change.
+
+        Aborts a client-driven change whose project has been removed, so that a stalled client
+        cannot block the project.
+        """
         await poll(lambda: key not in self._admitting)
         run = self._runs.get(key)
         if run and run.intent.driver is ChangeDriver.CLIENT and not self.journal.list_members(key):
@@ -143,6 +151,7 @@ class DeployService(ContainerVerb, kw_only=True):
 
     @contextmanager
     def _reserve(self, key: str) -> Iterator[None]:
+        """Block other changes of the project during admission. Raises ProjectChanged if busy."""
         self.check_idle(key)
         self._admitting.add(key)
         try:
@@ -155,7 +164,8 @@ class DeployService(ContainerVerb, kw_only=True):
     ) -> ChangeRun:
         """Store and begin a change. An automatic update names its `repository` and `digest`.
 
-        Raises ProjectChanged and the errors of `ChangeAdmission.admit`, with nothing changed.
+        A repeated request returns the running change. Raises ProjectChanged and the errors of
+        `ChangeAdmission.admit`, with nothing changed.
         """
         if (run := self._runs.get(key)) and run.intent.entry.Id == request.Id:
             return run
@@ -195,7 +205,11 @@ class DeployService(ContainerVerb, kw_only=True):
         return replace(plan.preview, Data=await self.actions.data.roll_back(key, dry_run))
 
     async def roll_back(self, key: str, request: RollbackRequest) -> ChangeRun:
-        """Store and begin the rollback that `preview_rollback` has described."""
+        """Store and begin the rollback that `preview_rollback` has described.
+
+        Raises ProjectChanged if the project has changed since, and the errors of
+        `RollbackPlanner.plan`.
+        """
         with self._reserve(key):
             if request.Last != self._get_last(key):
                 raise ProjectChanged(key)
@@ -213,6 +227,7 @@ class DeployService(ContainerVerb, kw_only=True):
         return replace(intent, entry=entry, data=plan.data)
 
     async def _commit(self, intent: ChangeIntent) -> ChangeRun:
+        """Store the intent, add the history entry and run the change in the background."""
         run = ChangeRun(intent, ChangeProgress(), self.journal.save)
         await self.journal.commit(run)
         with suppress(SampanError, OSError):  # `_take_steps` tries again
@@ -227,6 +242,11 @@ class DeployService(ContainerVerb, kw_only=True):
         self.background.spawn(self._drive(run), what=f"change of {run.intent.key}")
 
     async def _drive(self, run: ChangeRun) -> None:
+        """Run a change to completion, store its result, and delete its intent.
+
+        If a failed atomic change is rolled back automatically, relays the rollback's events. Closes
+        the run once its old containers have been removed.
+        """
         key = run.intent.key
         try:
             with serving(lambda: run.intent.cause):
@@ -251,6 +271,10 @@ class DeployService(ContainerVerb, kw_only=True):
             run.close()
 
     async def _take_steps(self, run: ChangeRun) -> None:
+        """Run the steps, or wait for the client that runs them.
+
+        Does nothing if the history entry already has a result.
+        """
         entry = self.journal.find_entry(run.intent.key, run.intent.entry.Id)
         if entry and entry.State is not ChangeState.RUNNING:
             return
@@ -266,7 +290,10 @@ class DeployService(ContainerVerb, kw_only=True):
             await run.released.wait()
 
     async def _roll_back_failure(self, run: ChangeRun) -> ChangeRun | None:
-        """Begin the automatic rollback of a failed atomic change, where that is safe."""
+        """Begin the automatic rollback of a failed atomic change, or return None.
+
+        If a rollback is needed but unsafe or impossible, sets `run.summary` to the reason.
+        """
         key = run.intent.key
         entries = self.journal.histories.list_entries(key)
         if run.intent.entry.IsFirst or not wants_rollback(run, entries):
@@ -300,13 +327,17 @@ class DeployService(ContainerVerb, kw_only=True):
     # --- ending -----------------------------------------------------------------------------------
 
     async def cancel(self, key: str, identifier: str, *, for_rollback: bool) -> None:
-        """Cancel a change if it still runs. Raises Conflict if a rollback couldn't follow."""
+        """Cancel a change if it is still running.
+
+        With `for_rollback`, leaves a client-driven change running, and raises Conflict if a
+        migration is running.
+        """
         await poll(lambda: key not in self._admitting)
         run = self._runs.get(key)
         if run is None or run.intent.entry.Id != identifier:
             return
         if for_rollback and run.intent.driver is ChangeDriver.CLIENT:
-            return  # its client would continue, so the rollback waits for that
+            return  # its client would continue, so the rollback waits until the client finishes
         if for_rollback:
             self.rollbacks.check_no_migration_runs(key)
             await run.cancel(CancelMode.YIELD, "a rollback was requested")
@@ -314,7 +345,11 @@ class DeployService(ContainerVerb, kw_only=True):
             await run.cancel(CancelMode.INTERRUPT, "the user interrupted it")
 
     async def finish(self, key: str, identifier: str, error: str) -> str:
-        """Take the result of a client that took the steps; return the project's state, or ""."""
+        """Accept the result of a client-driven change, and wait until the change is concluded.
+
+        Returns the summary of a failure, or "". If the change is no longer running, only records
+        that the client has received its result.
+        """
         run = self._runs.get(key)
         if run is None or run.intent.entry.Id != identifier:
             await self.journal.note_delivered(key, identifier)
@@ -326,6 +361,7 @@ class DeployService(ContainerVerb, kw_only=True):
         return run.summary
 
     async def _cancel_for_stop(self, identifier: ContainerId) -> None:
+        """Abort an engine-driven change when a user stops or removes one of its containers."""
         container = self.registry.find(identifier)
         if container is None or not self.is_changing(container):
             return

@@ -5,8 +5,8 @@
            await dependencies -> pre_start -> start -> post_start -> replace -> restart
       -> verify -> switch jobs -> remove orphans
 
-After a failure, only the steps run that bring up a service which the change has stopped, unless
-an automatic rollback will do that. After a cancellation, no step begins.
+After a failure, the only steps that run are those that restart a service which the change has
+stopped, unless an automatic rollback will restart it. After a cancellation, no step begins.
 Recovery after a crash uses the same two functions.
 """
 
@@ -56,7 +56,7 @@ class StepKind(StrEnum):
 
 
 class DeployStep(Struct, frozen=True):
-    """A step runs when the steps in `after` have ended, and those in `needs` have succeeded."""
+    """A step runs when the steps in `after` have finished and those in `needs` succeeded."""
 
     kind: StepKind
     service: str
@@ -81,7 +81,10 @@ def list_next_steps(
     progress: ChangeProgress,
     running: Collection[str],
 ) -> list[DeployStep]:
-    """Return the steps that can begin now. With none, and none `running`, the change has ended."""
+    """Return the steps that can begin now.
+
+    If there are none and none is `running`, the change has finished.
+    """
     if progress.cancel or (progress.failures and _will_roll_back(intent, progress)):
         return []
     wanted = _list_repairs(steps, progress) if progress.failures else steps.keys()
@@ -112,6 +115,7 @@ def _will_roll_back(intent: ChangeIntent, progress: ChangeProgress) -> bool:
 
 
 def _list_repairs(steps: Mapping[str, DeployStep], progress: ChangeProgress) -> set[str]:
+    """Return the steps needed to bring up the services that attempted steps have taken down."""
     repairs = [step.id for step in steps.values() if step.repairs & progress.attempts.keys()]
     reached = walk(repairs, lambda name: steps[name].after | steps[name].needs)
     return {name for name in reached if not steps[name].is_update}
@@ -155,7 +159,7 @@ class _StepPlanner:
         needs: Iterable[str] = (),
         repairs: Iterable[str] = (),
     ) -> set[str]:
-        """Add a step, and return a set with its ID. Steps that don't exist are ignored."""
+        """Add a step, and return a set with its ID. Unknown prerequisites are ignored."""
         is_update = kind in {StepKind.REPLACE, StepKind.RESTART, StepKind.DRAIN} or (
             kind is StepKind.PRE_START and self._is_replaced(service)
         )
@@ -174,7 +178,7 @@ class _StepPlanner:
         return bool(self._services[name].list_with(TargetAction.REPLACE))
 
     def _plan_creations(self) -> None:
-        """Create containers before any start, so that a mistake shows as early as possible."""
+        """Create containers before any start, so that errors surface as early as possible."""
         stops: set[str] = set()
         for service in self._target.Services:
             if service.list_with(TargetAction.SUSPEND):
@@ -193,7 +197,10 @@ class _StepPlanner:
                 )
 
     def _list_dependencies(self, name: str) -> set[str]:
-        """Return the services that a service or its unit waits for; an owner stands for a unit."""
+        """Return the services that a service or its unit waits for.
+
+        An owner represents its whole unit.
+        """
         members = [name, *(member for member, owner in self._units.items() if owner == name)]
         needed: set[str] = set()
         for member in members:
@@ -241,9 +248,9 @@ class _StepPlanner:
         return steps
 
     def _plan_drains(self, service: TargetService) -> set[str]:
-        """Wait for the old containers of dependencies, where they must be gone before this service.
+        """Add steps that wait for the old containers of dependencies, where the order matters.
 
-        Otherwise they drain and stop in the background.
+        Otherwise the old containers drain and stop in the background.
         """
         hooks = service.Hooks
         is_strict = (

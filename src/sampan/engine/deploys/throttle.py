@@ -1,6 +1,6 @@
 """Let automatic updates replace only one container at a time, across all projects.
 
-An update stands still while its container is paused, which may be forever, so it lets others pass.
+An update stalls while its container is paused, possibly forever, so it does not block others.
 """
 
 import asyncio
@@ -19,7 +19,7 @@ class ReplacementThrottle:
 
     @asynccontextmanager
     async def hold(self, identifier: str) -> AsyncIterator[None]:
-        """Wait until all other replacements have ended or are paused."""
+        """Wait until all other replacements have finished or are paused, then hold the slot."""
         while not all(map(self._is_paused, self._replacing)):  # noqa: ASYNC110 - no event says so
             await asyncio.sleep(POLL_INTERVAL_S)
         self._replacing.add(identifier)

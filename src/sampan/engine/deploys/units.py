@@ -53,12 +53,18 @@ class SharingUnit(Struct, frozen=True):
         return self.containers.registry.find(self._name_interim(member))
 
     async def stop_old(self) -> None:
+        """Stop the old sharers in reverse order, after their `pre_stop` hooks."""
         for service, member in reversed(self.list_sharers()):
             if old := self.containers.find_old(member):
                 with self.run.reporting(member.Name, "Stopping", "Stopped"):
                     await self.containers.stop(self.run, old, service)
 
     async def start_new(self, new_owner: Container) -> None:
+        """Create and start the new sharers under interim names, and run their `post_start` hooks.
+
+        Each waits for its `service_healthy` dependencies within the unit, and takes over its old
+        container's volumes unless volumes are renewed.
+        """
         containers = self.containers
         new_ids = {new_owner.known_name: str(new_owner.id)}
         started = {self.owner.Name: new_owner}
@@ -111,6 +117,7 @@ class SharingUnit(Struct, frozen=True):
                 raise Conflict(f"THE SERVICE IS DOWN, as the old container of {old.name} {reason}")
 
     async def remove_new(self) -> None:
+        """Stop and remove the new sharers that still have interim names, ignoring errors."""
         for _, member in reversed(self.list_sharers()):
             if new := self._find_new(member):
                 with suppress(SampanError, OSError):  # the owner's undo must follow in any case
@@ -120,7 +127,9 @@ class SharingUnit(Struct, frozen=True):
     async def settle(self) -> None:
         """Finish or undo the replacement of the sharers, according to the owner. Idempotent.
 
-        Raises Conflict if an old sharer does not become ready again.
+        If the owner was replaced, removes the old sharers and renames the new ones. Otherwise
+        removes the new sharers and restarts the old ones. Raises Conflict if an old sharer does not
+        become ready again.
         """
         containers = self.containers
         old_owner = containers.find_old(self.owner.Containers[0])

@@ -22,6 +22,7 @@ class _BegunRelease(msgspec.Struct, frozen=True, kw_only=True):
 
 
 async def upgrade_histories(journal: ChangeJournal, unfinished: Documents) -> None:
+    """Close interrupted history entries, then convert and delete the `unfinished` documents."""
     for key in journal.histories.list_keys():
         await journal.histories.close_interrupted(key)
     for name, body in await journal.workers.run(unfinished.all):
@@ -30,6 +31,7 @@ async def upgrade_histories(journal: ChangeJournal, unfinished: Documents) -> No
 
 
 async def _close_update(journal: ChangeJournal, begun: _BegunRelease) -> None:
+    """Mark an automatic update's history entries as failed, if it is partially installed."""
     behind: list[str] = []
     has_migrated = False
     is_mixed = False

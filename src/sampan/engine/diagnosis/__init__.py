@@ -1,1 +1,1 @@
-"""Diagnoses of common mistakes: evidence about a container, and the rules that judge it."""
+"""Diagnoses of common mistakes: evidence about a container, and the rules that evaluate it."""

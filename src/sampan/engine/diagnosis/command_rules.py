@@ -9,7 +9,7 @@ from sampan.oci.platform import host_platform
 from sampan.wire.recorder.commands import join_command
 
 _SHELLS = frozenset({"sh", "bash", "ash", "dash", "zsh"})
-_CANNOT_RUN = frozenset({126, 127})  # the statuses of runtimes, shells and init programs
+_CANNOT_RUN = frozenset({126, 127})  # the exit codes of runtimes, shells and init programs
 
 
 def _find_refused_command(evidence: ContainerEvidence) -> CommandFile | None:
@@ -17,7 +17,7 @@ def _find_refused_command(evidence: ContainerEvidence) -> CommandFile | None:
 
 
 def _advise_on_file(program: str, command: CommandFile) -> str:
-    """Return how to apply a program to the original of the command's file."""
+    """Return advice to run `program` on the host or source copy of the command's file."""
     if command.mount:
         source = command.mount.source + command.path.removeprefix(command.mount.destination)
         return f"run `{program} {join_command([source])}` on the host"
@@ -95,7 +95,7 @@ def explain_missing_interpreter(evidence: ContainerEvidence) -> Explanation | No
 
 def explain_architecture(evidence: ContainerEvidence) -> Explanation | None:
     command = evidence.files.command
-    # Some images are labeled with the wrong platform, and run all the same.
+    # Some images are labeled with the wrong platform, but still run.
     if not (evidence.unrunnable_platform and command and command.is_foreign):
         return None
     return Explanation(

@@ -45,7 +45,7 @@ class CredentialChanges(Collaborator, kw_only=True):
     workers: Workers
 
     async def find(self, database: Container) -> ChangedCredential | None:
-        """Return a recently changed variable that the database has ignored."""
+        """Return a recently changed environment variable that the database ignored, or None."""
         current = parse_environment(database.config.Env)
         for mount in database.mounts:
             variables = _VARIABLES_BY_DIRECTORY.get(mount.destination)
@@ -68,7 +68,7 @@ class CredentialChanges(Collaborator, kw_only=True):
     async def _find_first_environment(
         self, database: Container, volume: str, since_ns: int
     ) -> dict[str, str]:
-        """Return the environment of the first container that had the volume since that time."""
+        """Return the environment of the first container to use the volume since `since_ns`."""
         versions = await self.workers.run(self._list_trashed, database.known_name, volume)
         for change in await self.histories.describe_changes(database.history_key, failed=False):
             for replaced in change.Replaced:

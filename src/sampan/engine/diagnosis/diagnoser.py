@@ -2,7 +2,7 @@
 
 This runs only after a failure or for `why`, and the daemon imports it on first use. It changes
 nothing, reads no logs and opens no connections. A diagnosis is optional, so an unresponsive disk
-or an unexpected error only means that there is none.
+or an unexpected error only results in no diagnosis.
 """
 
 import logging
@@ -61,7 +61,10 @@ class Diagnoser(ContainerVerb, kw_only=True):
     credentials: CredentialChanges
 
     async def diagnose(self, container: Container, symptom: Symptom) -> Diagnosis | None:
-        """Return the cause of a symptom and its fix, if a rule knows them. Never raises."""
+        """Return the cause of a symptom and its fix, or None if no rule matches.
+
+        Never raises: logs errors and returns None.
+        """
         try:
             return apply_rules(await self._collect(container, symptom))
         except (SampanError, OSError) as error:  # for example, the container was removed meanwhile
@@ -117,11 +120,12 @@ class Diagnoser(ContainerVerb, kw_only=True):
             )
 
     def _read_files(self, root: Path, container: Container, argv: Sequence[str]) -> FileEvidence:
+        """Collect the file evidence; omit the parts that cannot be read. Blocks."""
         tmpfs = [MountPoint("tmpfs", path) for path in container.host.Tmpfs or ()]
         mounts = [_resolve_destination(root, mount) for mount in (*container.mounts, *tmpfs)]
         files = ContainerFileReader(root, mounts, list(filter(self._is_readable, mounts)))
         evidence = FileEvidence()
-        with suppress(OSError):  # the facts remain unknown
+        with suppress(OSError):  # this evidence remains unknown
             evidence = FileEvidence(
                 command=read_command(files, container, argv),
                 has_shell=files.find_mode("/bin/sh") is not None,
@@ -140,7 +144,10 @@ class Diagnoser(ContainerVerb, kw_only=True):
         return evidence
 
     def _is_readable(self, mount: MountPoint) -> bool:
-        """Return whether a mount's source has its files. An NFS volume, say, may be unmounted."""
+        """Return whether the mount's source on the host contains the mount's files.
+
+        An NFS volume, for example, may be unmounted.
+        """
         if mount.type == "volume":
             return not (mount.subpath or self.volumes.get(mount.name).options)
         return mount.type == "bind"
@@ -179,6 +186,7 @@ class Diagnoser(ContainerVerb, kw_only=True):
     def _find_port_holder(
         self, container: Container, error: BaseException | None
     ) -> PortHolder | None:
+        """Return the container that holds the host port, if a port conflict caused `error`."""
         while error and not isinstance(error, PortAllocated):
             error = error.__cause__
         if not isinstance(error, PortAllocated):
@@ -195,7 +203,7 @@ class Diagnoser(ContainerVerb, kw_only=True):
 
 def _resolve_destination(root: Path, mount: MountPoint) -> MountPoint:
     """Return a mount at its real path: /bin, for example, may be a symlink to /usr/bin."""
-    with suppress(OSError):  # it is below /dev, /proc or /sys
+    with suppress(OSError):  # the path is below /dev, /proc or /sys
         return replace(mount, destination=ContainerFileReader(root).resolve(mount.destination))
     return mount
 

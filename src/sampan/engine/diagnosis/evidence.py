@@ -1,6 +1,6 @@
-"""The typed facts that the rules judge. Pure.
+"""The typed evidence that the rules evaluate. Pure.
 
-A fact that could not be read is None or empty, and no rule draws a conclusion from it.
+A value that could not be read is None or empty, and no rule draws a conclusion from it.
 """
 
 from collections.abc import Mapping, Sequence
@@ -11,7 +11,7 @@ from sampan.engine.containers.record import HEALTH_STARTING, HEALTH_UNHEALTHY, C
 from sampan.engine.containers.symptoms import Symptom, SymptomKind
 from sampan.engine.diagnosis.environment import HostReference
 
-STARTUP_S = 10.0  # for which a container may run without listening on any port
+STARTUP_S = 10.0  # how long a container may run without listening on any port
 
 
 class CommandFile(Struct, frozen=True, kw_only=True):
@@ -20,7 +20,7 @@ class CommandFile(Struct, frozen=True, kw_only=True):
     name: str  # as the command spells it
     path: str = ""  # in the container; "" if there is no such file
     is_executable: bool = False
-    mount: MountPoint | None = None  # that supplies the file, or hides it
+    mount: MountPoint | None = None  # the mount that supplies or hides the file
     hidden_path: str = ""  # where the image has the file, if `mount` hides it
     interpreter: str = ""  # the program that a `#!` line names, with any carriage return
     is_interpreter_missing: bool = False
@@ -50,7 +50,7 @@ class ListeningPorts(Struct, frozen=True):
 
 
 class PortHolder(Struct, frozen=True):
-    """The container that has the host port which a failed start has asked for."""
+    """The container that holds the host port which a failed start requested."""
 
     name: str
     port: int
@@ -69,7 +69,7 @@ class PeerEvidence(Struct, frozen=True, kw_only=True):
 
     name: str  # the host name by which to reach it
     container: Container
-    condition: str = ""  # of `depends_on`
+    condition: str = ""  # the `depends_on` condition
     variable: str = ""  # the environment variable that names it
     is_resolvable: bool = True
     is_starting: bool = False
@@ -80,7 +80,7 @@ class ContainerEvidence(Struct, frozen=True, kw_only=True):
     symptom: Symptom
     uptime_s: float = 0.0
     files: FileEvidence = FileEvidence()
-    unrunnable_platform: str = ""  # the image's, if this machine cannot run it
+    unrunnable_platform: str = ""  # the image's platform, if this machine cannot run it
     published: Mapping[int, int] = {}  # TCP host ports by container port; 0 for any host port
     listening: ListeningPorts | None = None
     port_holder: PortHolder | None = None
@@ -91,7 +91,7 @@ class ContainerEvidence(Struct, frozen=True, kw_only=True):
 
     @property
     def serves_no_port(self) -> bool:
-        """Tell whether the container has had time to start, and serves no published port."""
+        """Whether the container has had time to start, and serves no published port."""
         if self.listening is None or not self.published:
             return False
         if self.listening.reachable & self.published.keys():
@@ -102,7 +102,7 @@ class ContainerEvidence(Struct, frozen=True, kw_only=True):
 
     @property
     def has_failed(self) -> bool:
-        """Tell whether there is a failure that a likely cause may explain."""
+        """Whether there is a failure that a likely cause may explain."""
         if self.symptom.kind is not SymptomKind.NONE:
             return True
         health = self.container.state.health

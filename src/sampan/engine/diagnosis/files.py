@@ -1,4 +1,4 @@
-"""Read the facts about a container's command and mounts. Blocks.
+"""Collect evidence about a container's command and mounts. Blocks.
 
 Nothing is mounted or created for this, because even a mount point would change the user's
 directories. Instead, each path is mapped to the mount that covers it, and is opened beneath that
@@ -30,9 +30,10 @@ _ACL_ATTRIBUTE = "system.posix_acl_access"
 
 
 class ContainerFileReader:
-    """A container's files. Methods raise OSError if they cannot tell what the container sees.
+    """A container's files. Methods raise OSError if they cannot determine what the container sees.
 
-    `readable` are the mounts whose source on the host has the files, also between two runs.
+    `readable` are the mounts whose host source contains the files even while the container is
+    stopped.
     """
 
     def __init__(
@@ -43,9 +44,11 @@ class ContainerFileReader:
         self._mounts = [*mounts, *(MountPoint("tmpfs", path) for path in _KERNEL_MOUNTS)]
 
     def resolve(self, path: str) -> str:
+        """Return the absolute path in the container, with all symlinks resolved."""
         return "/" + "/".join(follow_links(path, self._read_link))
 
     def find_mount(self, resolved: str) -> MountPoint | None:
+        """Return the innermost mount that covers a resolved path, or None."""
         path = PurePosixPath(resolved)
         covering = [mount for mount in self._mounts if path.is_relative_to(mount.destination)]
         return max(covering, key=lambda mount: len(mount.destination), default=None)
@@ -59,8 +62,9 @@ class ContainerFileReader:
             return None
 
     def read_first_line(self, path: str) -> bytes:
+        """Return a regular file's first line, truncated to the kernel's shebang limit."""
         with self._open(self.resolve(path)) as descriptor:
-            if not stat.S_ISREG(os.fstat(descriptor).st_mode):  # opening a device has effects
+            if not stat.S_ISREG(os.fstat(descriptor).st_mode):  # opening a device has side effects
                 raise OSError(errno.EINVAL, "not a regular file", path)
             with Path(f"/proc/self/fd/{descriptor}").open("rb") as file:
                 return file.readline(_SHEBANG_BYTES)
@@ -84,6 +88,7 @@ class ContainerFileReader:
 
     @contextmanager
     def _open(self, resolved: str) -> Iterator[int]:
+        """Yield an `O_PATH` descriptor of a resolved path. Raises OSError in unreadable mounts."""
         flags = os.O_PATH | os.O_NOFOLLOW
         mount = self.find_mount(resolved)
         if mount is None:
@@ -161,6 +166,7 @@ def _list_candidates(container: Container, name: str) -> list[str]:
 def _describe_missing(
     files: ContainerFileReader, name: str, candidates: Sequence[str]
 ) -> CommandFile:
+    """Describe a command that was not found, with the mount that hides it, if any."""
     image = ContainerFileReader(files.root)
     for path in map(files.resolve, candidates):
         mount = files.find_mount(path)

@@ -25,7 +25,7 @@ def has_own_network(container: Container) -> bool:
 
 
 def list_exposed_ports(container: Container) -> list[int]:
-    """Return the TCP ports of EXPOSE; of a range, only its first port."""
+    """Return the exposed TCP ports; for a range, only the first port."""
     exposed = map(parse_port, container.config.ExposedPorts or ())
     return [first for first, _, protocol in exposed if protocol == "tcp"]
 
@@ -74,7 +74,7 @@ def _read_conditions(container: Container) -> dict[str, str]:
 def _list_resolvable_names(container: Container, others: Sequence[Container]) -> set[str]:
     names = {*LOOPBACK_HOSTS, *(link.alias for link in container.links)}
     names.update(re.split("[:=]", entry)[0] for entry in container.host.ExtraHosts or ())
-    networks = container.networks.keys() - {DEFAULT_BRIDGE}  # which has no DNS
+    networks = container.networks.keys() - {DEFAULT_BRIDGE}  # the default bridge has no DNS
     for other in others:
         for network in networks & other.networks.keys():
             aliases = other.networks[network].asked.Aliases or ()

@@ -1,4 +1,4 @@
-"""Read the facts about a running container's sockets and signals from /proc. Blocks."""
+"""Read a running container's listening sockets and signal masks from /proc. Blocks."""
 
 from pathlib import Path
 
@@ -35,7 +35,7 @@ def is_signal_ignored(container: Container, number: int) -> bool:
         waits_in = (process / "wchan").read_text()
     except (FileNotFoundError, ProcessLookupError):
         return False
-    if "sigtimedwait" in waits_in:  # as init programs do, whose masks are empty meanwhile
+    if "sigtimedwait" in waits_in:  # init programs wait here, with empty masks
         return False
     names = ("SigCgt:", "SigBlk:", "SigIgn:")
     masks = [int(line.split()[1], 16) for line in lines if line.startswith(names)]

@@ -28,7 +28,7 @@ _RUN = _RUNNING | _EXIT
 
 
 class DiagnosisRule(Struct, frozen=True):
-    """A likely cause is also true of some working containers, so it needs a failure."""
+    """A rule. An `is_likely` cause also fits some working containers, so it requires a failure."""
 
     name: str
     symptoms: Collection[SymptomKind]
@@ -60,6 +60,7 @@ RULES = (
 
 
 def apply_rules(evidence: ContainerEvidence) -> Diagnosis | None:
+    """Return the diagnosis of the first rule that matches, or None."""
     for rule in RULES:
         if evidence.symptom.kind not in rule.symptoms:
             continue

@@ -1,1 +1,1 @@
-"""Domains with HTTPS: from a container's label to a site of a real Caddy."""
+"""Domains with HTTPS: from a container's label to a site in a Caddy process."""

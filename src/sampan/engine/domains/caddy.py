@@ -1,4 +1,4 @@
-"""Run Caddy: as `nobody`, outliving the daemon, and with nothing of the distribution's set-up.
+"""Run Caddy: as `nobody`, outliving the daemon, and independent of the distribution's setup.
 
     <data-root>/domains/caddy/    its working directory, by which the next daemon finds it
         Caddyfile  own/           written by the engine
@@ -7,8 +7,8 @@
         storage/                  Caddy's: certificates, accounts and its own CA
         run/                      Caddy's: its admin socket and its logs
 
-It isn't the user `caddy`: a second Caddy of the same user could silently share its ports.
-All methods block.
+Caddy doesn't run as the user `caddy`: a second Caddy of the same user could silently share its
+ports. All methods block.
 """
 
 import logging
@@ -49,7 +49,7 @@ _WELCOME_PAGE = ":80 { root * /usr/share/caddy file_server }"
 
 
 class CaddyRefused(Unavailable):
-    """A command of Caddy has failed; the message is its last line."""
+    """A Caddy command failed; the message is the error line of its output."""
 
 
 class Caddy:
@@ -88,11 +88,11 @@ class Caddy:
                     os.chown(file, NOBODY, NOBODY, dir_fd=held, follow_symlinks=False)
 
     def validate(self, text: str) -> None:
-        """Raise CaddyRefused if Caddy wouldn't take this configuration."""
+        """Write the configuration to the candidate file; raise CaddyRefused if it is invalid."""
         self._run("validate", *self._write(CANDIDATE, text))
 
     def start(self, text: str) -> None:
-        """Start Caddy, and wait until it serves. Raises Unavailable.
+        """Write the Caddyfile, start Caddy, and wait until it serves. Raises Unavailable.
 
         First disables the distribution's caddy.service if that only serves its welcome page.
         """
@@ -105,7 +105,10 @@ class Caddy:
         log.info(fields("caddy.started"))
 
     def reload(self, text: str) -> None:
-        """Change the running configuration, and try all certificates again. Raises CaddyRefused."""
+        """Write the Caddyfile and force a reload, which retries all certificate orders.
+
+        New connections are held during the reload. Raises CaddyRefused.
+        """
         options = self._write("Caddyfile", text)
         with holding_visitors(self.folder, NOBODY):
             self._run("reload", *options, "--address", ADMIN, "--force")
@@ -167,19 +170,20 @@ def make_folder(folder: Path) -> None:
 
 
 def _find_reason(output: str) -> str:
-    """Return the first line of a failed command that is no entry of Caddy's JSON log."""
+    """Return the first output line that is not a JSON log entry, or else the last line."""
     plain = (line for line in output.splitlines() if line and not line.startswith("{"))
     return next(plain, output.strip().rpartition("\n")[2]).removeprefix("Error: ")
 
 
 def _get_program(need: needs.Need) -> str:
+    """Return the path of a required program. Raises Unavailable if it is missing."""
     if not (program := need.find()):
         raise Unavailable(f"{need.name} is missing", hint=need.hint())
     return program
 
 
 def _check_free(port: int) -> None:
-    """Raise PortTaken or Unavailable, with the program that has the port."""
+    """Raise Unavailable if a listener has the port, and PortTaken if binding it fails."""
     if owner := find_listener("tcp", port):
         hint = "systemctl disable --now caddy" if owner.startswith("caddy ") else ""
         raise Unavailable(f"port {port} is taken by {owner}", hint=hint)
@@ -191,7 +195,7 @@ def _check_free(port: int) -> None:
 
 def _stop_welcome_page() -> None:
     """Disable the service that Caddy's package has started, if it only shows its welcome page."""
-    with suppress(OSError, subprocess.SubprocessError):  # `_check_free` then names it
+    with suppress(OSError, subprocess.SubprocessError):  # `_check_free` then reports the conflict
         match = re.fullmatch(r"caddy \(pid (\d+)\)", find_listener("tcp", WEB_PORTS[0]))
         if not match or "/caddy.service\n" not in Path(f"/proc/{match[1]}/cgroup").read_text():
             return

@@ -1,4 +1,4 @@
-"""Write the sites as a Caddyfile, for Caddy 2.6 and later. Pure.
+"""Render the sites as a Caddyfile, for Caddy 2.6 and later. Pure.
 
 A request passes the access controls and the administrator's snippet, and then up to four
 `reverse_proxy`:
@@ -6,14 +6,15 @@ A request passes the access controls and the administrator's snippet, and then u
     1. to a replica, if `upstreams.py` names one
     2. else a subrequest without the body to the daemon, which responds when a replica is ready
     3. to a replica, as in 1
-    4. to nowhere, which gives the error page
+    4. to a nonexistent socket, which produces the error page
 
 Caddy never repeats a request: it would lose the body, or deliver a GET twice. For the same reason
-it keeps no connection to a replica: Go's client repeats a GET on each kept connection that ends.
-A route with `keepalive` accepts that, and has one more `reverse_proxy` in front for GET and HEAD.
+it keeps no connection to a replica: Go's client repeats a GET on each reused connection that
+closes. A route with `keepalive` accepts that, and has one more `reverse_proxy` in front for GET and
+HEAD.
 
-Caddy sorts directives by their kind. Ours are of the last kind that a snippet has use for, so that
-all of the snippet comes first.
+Caddy sorts directives by their kind. The generated directives are of the last kind that a snippet
+would use, so that the whole snippet runs first.
 """
 
 import re
@@ -47,7 +48,7 @@ _OF_VISITORS = (
     *("request>transfer_encoding", "resp_headers", "user_id", "bytes_read", "size"),
 )
 _FORGOTTEN = "\n".join(f"{field} delete" for field in _OF_VISITORS)
-# Caddy encodes each request in advance for every log that could get an error of it.
+# Caddy encodes each request in advance for every log that could record an error for it.
 _WITHOUT_REQUESTS = "format filter {\nwrap json\nfields {\nrequest delete\n}\n}"
 _OPTIONS = f"""admin {ADMIN}
 storage file_system {HOME}/{STORAGE}
@@ -111,24 +112,24 @@ _PLACEHOLDERS = """map {http.request.uuid} {sampan_turn} {
 map {http.matchers.file.relative} {sampan_replica} {
 ~^/[^/]+/(.+)$ "${1}"
 }"""
-# Servers differ in what they take for the same path: backslashes, `;parameters`, dots at the end.
+# Servers differ in which paths they treat as equal: backslashes, `;parameters`, trailing dots.
 _LOOSE_SLASH = r"(?:(?:;[^/]*)?[/\x5c])+"
 _LOOSE_END = r"(?:$|[/;?#\x5c\x00])"
 _AMBIGUOUS_PATH = r"^(?:[^/]|$)|[/\x5c][.][.]?\s*(?:$|[/;\x5c])"  # no browser sends `/./` or `/../`
 # The short timeout lets an old container drain. Caddy 2.6 drops its default pool size once a
 # timeout is set. With HTTP/1.1, a drain can tell from TCP's counters that a response is pending.
 _POOL_OPTIONS = "keepalive 1s\nkeepalive_idle_conns_per_host 32\nversions 1.1"
-# Of "forged, client, proxy" this leaves the address that the trusted proxy has added.
+# From "forged, client, proxy", this keeps only the address that the trusted proxy has added.
 _LAST_CLIENT = r'header_up X-Forwarded-For "^(?:.*,)?\s*([^,\s]+),[^,]*$" "$1"'
 _OUTSIDE = "not remote_ip 127.0.0.0/8 ::1"
-# A login without accounts is the only refusal that Caddy sorts before a snippet's `handle`.
+# `basicauth` without accounts is the only rejection that Caddy sorts before a snippet's `handle`.
 _LOCAL_GUARD = f"""@sampan_outside {_OUTSIDE}
 basicauth @sampan_outside {{
 }}"""
 _LOCAL_PAGE = f"""@sampan_stranger {_OUTSIDE}
 respond @sampan_stranger "This site answers only its own machine." 403"""
-# Without this, Caddy answers an unknown `Host` with an empty 200. If it had no `log`, Caddy
-# would also leave out a site's requests whose `Host` is spelt differently.
+# Without this, Caddy answers an unknown `Host` with an empty 200. If it had no `log`, Caddy would
+# also not log a site's requests whose `Host` is spelled differently.
 _OTHER_NAMES = """https:// {
 log
 respond "No site has this name." 421
@@ -164,7 +165,7 @@ def render_caddyfile(sites: Sites, settings: DomainSettings, program: CaddyProgr
     }
     lines = ["{", _OPTIONS, *(f"{key} {text}" for key, text in options.items() if text)]
     lines.append("servers {")
-    if not program.keeps_streams:  # there HTTP/3 fails for each name that a reload has added
+    if not program.keeps_streams:  # before 2.7, HTTP/3 fails for domains added by a reload
         lines.append("protocols h1 h2")
     if settings.trusted_proxies and program.finds_client:
         lines += [f"trusted_proxies static {settings.trusted_proxies}", "trusted_proxies_strict"]
@@ -278,7 +279,7 @@ def _render_paths(name: str, keys: Mapping[SiteRoute, str], snippet: str) -> lis
 
 
 def _render_pattern(route: SiteRoute) -> str:
-    """Match whole segments; for a guarded route, also what some servers take for the same path."""
+    """Return a regex for whole path segments; with a login, also for equivalent spellings."""
     segments = route.path.replace(".", "[.]").split("/")[1:]
     if route.login is None:
         return f"(?i)^/+{'/+'.join(segments)}(?:/|$)"

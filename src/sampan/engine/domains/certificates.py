@@ -21,11 +21,11 @@ from sampan.linux.beneath import open_regular_beneath
 
 _MOST_BYTES = 1 << 20
 _INTERNAL_ISSUER = "local"  # its directory in the storage
-_CANCELLED = "context canceled"  # by a reload, after which Caddy orders again
+_CANCELLED = "context canceled"  # caused by a reload, after which Caddy orders again
 _REFUSED = "urn:ietf:params:acme:error:"
 _OWN_WARNING = timedelta(days=14)
 _OVERDUE_SHARE = 6  # Caddy renews in the last third of a lifetime; this is the last sixth
-# The types of ACME's problems (RFC 8555, 6.7), and then Caddy's own words; the first match counts.
+# ACME problem types (RFC 8555, 6.7), then Caddy's own messages. The first match wins.
 _CAUSES = {
     "error:dns": "the domain has no address in DNS",
     "error:connection": "the domain doesn't point here, or a firewall blocks ports 80 and 443",
@@ -134,7 +134,7 @@ class CertificateReader:
         return None
 
     def _read(self, path: str) -> bytes:
-        """Return the end of one of Caddy's files; nothing if it can't be read."""
+        """Return the last MiB of one of Caddy's files, or empty bytes if it can't be read."""
         with suppress(OSError), os.fdopen(open_regular_beneath(self._folder, path), "rb") as file:
             file.seek(max(os.fstat(file.fileno()).st_size - _MOST_BYTES, 0))
             return file.read(_MOST_BYTES)
@@ -147,7 +147,7 @@ def _squeeze(text: str) -> str:
 
 
 def explain_failure(error: str) -> str:
-    """Return the cause of an ACME failure in plain words, followed by the CA's."""
+    """Return the cause of an ACME failure in plain words, followed by the CA's message."""
     cause = next((words for mark, words in _CAUSES.items() if mark in error), "")
     detail = " ".join(error.partition(" - ")[2].split() or error.split())[:300]
     return f"{cause} ({detail})" if cause else detail

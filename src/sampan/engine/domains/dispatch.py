@@ -46,7 +46,7 @@ _MOST_WAITING = 500  # each uses a file descriptor; Caddy retries the others
 _PIECE_BYTES = 1 << 16
 _ANSWER = b"HTTP/1.1 204 No Content\r\nConnection: close\r\n\r\n"
 
-_Listener = tuple[int, int, int]  # a run's pid and start, and the port
+_Listener = tuple[int, int, int]  # the container's PID, its start time, and the port
 
 
 class Dispatch(ContainerVerb, kw_only=True):
@@ -55,7 +55,7 @@ class Dispatch(ContainerVerb, kw_only=True):
     folder: Path
     _ways: dict[str, UpstreamPool] = field(default_factory=dict)
     _listeners: set[_Listener] = field(default_factory=set)
-    _stopping: dict[int, float] = field(default_factory=dict)  # since when, by a run's pid
+    _stopping: dict[int, float] = field(default_factory=dict)  # withdrawal time, by PID
     _waiting: set[asyncio.StreamWriter] = field(default_factory=set)
     _server: asyncio.Server | None = None
     _pause_s: float = _CALM_S
@@ -111,6 +111,7 @@ class Dispatch(ContainerVerb, kw_only=True):
             self._refreshed = asyncio.Event()
 
     async def _refresh(self) -> None:
+        """Recompute and write the pools, set the poll interval, and open or close the socket."""
         containers = self.registry.list_all()
         running = {container.state.pid for container in containers}
         oldest = time.monotonic() - LONGEST_WAIT_S  # a container may ignore its signal
@@ -136,7 +137,7 @@ class Dispatch(ContainerVerb, kw_only=True):
     ) -> dict[str, list[SiteReplica]]:
         """Return each pool's replicas.
 
-        A run that was seen listening isn't checked again. Blocks.
+        Caches the listeners, so that a process that was seen listening isn't checked again. Blocks.
         """
         listeners: set[_Listener] = set()
         sites: dict[str, list[SiteReplica]] = {}
@@ -188,7 +189,10 @@ class Dispatch(ContainerVerb, kw_only=True):
             write_ways(self.folder, ways, self._ways)
 
     async def _hold(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        """Respond to a Caddy subrequest once its request can proceed or has timed out."""
+        """Respond to a Caddy subrequest once its request can proceed or has timed out.
+
+        Closes the connection at once if too many requests are waiting.
+        """
         if len(self._waiting) >= _MOST_WAITING:
             writer.close()
             return

@@ -2,8 +2,8 @@
 
     <data-root>/domains/guarded.json
 
-A path stays guarded while its container is stopped or removed. It opens when its service exists
-again without that login, or when the owner releases it.
+A path remains protected while its container is stopped or removed. It becomes public when its
+service exists again without that login, or when the owner releases it.
 """
 
 from collections.abc import Sequence
@@ -31,7 +31,10 @@ class GuardedPath(Struct, frozen=True, order=True):
 def plan_guarded(
     known: Sequence[GuardedPath], containers: Sequence[Container]
 ) -> list[GuardedPath]:
-    """Return the guarded paths of all containers, and the known ones of absent services. Pure."""
+    """Return the protected paths of all containers, plus the stored paths of absent services.
+
+    Pure.
+    """
     present = {container.service for container in containers}
     guarded = {
         (guard.project, guard.name, guard.path): guard

@@ -13,7 +13,7 @@ from msgspec import Struct
 from sampan.engine.domains.sites import Sites
 
 REST_S = 1800.0
-ORDER_S = 30.0  # an order that takes longer delays no other name
+ORDER_S = 30.0  # an order that takes longer delays no other domain
 
 
 class OrderState(Struct, frozen=True):
@@ -36,7 +36,7 @@ def list_resting(orders: Mapping[str, OrderState], names: Collection[str], now: 
 
 
 def can_wait(served: Sites, wanted: Sites, orders: Mapping[str, OrderState], now: float) -> bool:
-    """Return whether a change is to wait: it changes no site, and would cancel an order."""
+    """Return whether a change only adds or removes domains and would cancel a pending order."""
     common = served.keys() & wanted.keys()
     if served.keys() == wanted.keys() or any(served[name] != wanted[name] for name in common):
         return False

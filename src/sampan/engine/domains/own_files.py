@@ -3,9 +3,9 @@
     NAME.caddy           directives for the site of this name, in any spelling of the name
     ANY.crt, ANY.key     a certificate chain and its key, for all the names that it covers
 
-A snippet may restrict access. So a file that seems meant for a site, but has a wrong name or place,
-closes that site, and any other file without a use is reported. A file whose content can't be
-directives (PEM blocks, binary data) closes no site.
+A snippet may restrict access. So a file that seems meant for a site, but has a wrong name or
+location, disables that site. Any other unused file is reported. A file whose content can't be
+directives (PEM blocks, binary data) disables no site.
 
 Caddy can't read root's files, so it gets copies. A copy is named by its content: a renewed file
 changes the Caddyfile, and so causes a reload. All methods block.
@@ -57,7 +57,7 @@ class OwnFiles:
         self._folder = folder
         self._caddy_folder = caddy_folder
         self._paths: list[Path] = []
-        self._nested: list[Path] = []  # in subdirectories, where no file counts
+        self._nested: list[Path] = []  # in subdirectories, where files are not used
         self._folder_fault = ""
         self._is_missing = False
         try:
@@ -76,7 +76,7 @@ class OwnFiles:
         for path in (*self._paths, *self._nested):
             self._index_intended_sites(path)
         self._covered: dict[Path, list[str]] = {}  # a chain's names and wildcards
-        self._chains: dict[str, list[Path]] = defaultdict(list)  # the reverse; the latest last
+        self._chains: dict[str, list[Path]] = defaultdict(list)  # the reverse; latest expiry last
         chains = {path: _load_leaf(path) for path in self._paths if path.suffix.lower() == _CHAIN}
         readable = {path: leaf for path, leaf in chains.items() if leaf}
         for path in sorted(readable, key=lambda path: readable[path].not_valid_after_utc):
@@ -105,9 +105,11 @@ class OwnFiles:
             self._by_domain[_fold(stem)].add(path)
 
     def read(self, name: str, containers: Collection[str], last: SiteFiles | None) -> SiteFiles:
-        """Return the files of a site whose containers have these names, and copy its certificate.
+        """Return the files of the site `name`, and copy its certificate into Caddy's directory.
 
-        Raises UnusableSnippet, and InvalidArgument for a certificate.
+        `containers` are the names of the site's containers. Raises UnusableSnippet if the snippet
+        is ambiguous, misplaced or unreadable. For an unusable certificate, raises UnusableSnippet
+        if the site has a snippet, and InvalidArgument otherwise.
         """
         if self._is_missing and last and last.snippet:  # its disk may not be mounted
             raise UnusableSnippet(
@@ -134,7 +136,7 @@ class OwnFiles:
         return SiteFiles(snippet, copy, str(source or ""), str(chain or ""))
 
     def list_strays(self, names: Collection[str], mentions: str) -> list[str]:
-        """Return the files that belong to none of the names, and that `mentions` doesn't name."""
+        """Return the files that belong to none of the domains, and that `mentions` doesn't name."""
         used: set[Path] = set()
         for name in names:
             used.update(self._list_snippets(name))
@@ -173,6 +175,10 @@ class OwnFiles:
         return self._chains[wildcard] + self._chains[name]
 
     def _find_chain(self, name: str) -> Path | None:
+        """Return the best certificate chain that covers the domain, or None.
+
+        Raises InvalidArgument if a chain file named after the domain is not a valid certificate.
+        """
         if chains := self._list_chains(name):
             # Certificate tools leave copies such as NAME.fullchain.crt, which have no key file.
             complete = [chain for chain in chains if self._list_keys(chain)]
@@ -186,6 +192,7 @@ class OwnFiles:
         return self._by_stem[_fold(chain.stem), _KEY]
 
     def _find_key(self, chain: Path) -> Path:
+        """Return the path of a chain's key file, which may not exist."""
         keys = self._list_keys(chain)
         exact = chain.with_suffix(_KEY)
         return keys[0] if keys and exact not in keys else exact

@@ -2,13 +2,14 @@
 
     <data-root>/domains/served.json    the sites and the Caddyfile that Caddy has last accepted
 
-That file is written after Caddy has taken a change, so a daemon that is killed in between repeats
-the change. An error affects only its own site, which takes the first form that Caddy accepts:
+That file is written after Caddy has accepted a change, so a daemon that is killed in between
+repeats the change. An error affects only its own site, which takes the first form that Caddy
+accepts:
 
-    its current files -> its last valid files -> closed, with status 503 -> left out
+    its current files -> its last valid files -> disabled, with status 503 -> omitted
 
-The last files count only if they have a snippet, or none is wanted: a snippet may restrict access.
-All methods block, and belong to one thread at a time.
+The last valid files are used only if they have a snippet or the site needs no snippet, because a
+snippet may restrict access. All methods block and are not thread-safe.
 """
 
 import re
@@ -62,7 +63,7 @@ class _Served(Struct, frozen=True):
 
 
 class SiteFault(Struct, frozen=True):
-    """Why a site isn't served as its owner wants; `what` is in the words of a problem."""
+    """Why a site isn't served as configured. `what` is the problem's summary in `status`."""
 
     detail: str
     what: str = "has an invalid file"
@@ -79,14 +80,18 @@ class _Round(Struct, frozen=True):
 
 
 class DomainProxy:
-    """`sites` are the wanted ones, `strays` the files that belong to none, and `pid` is Caddy's."""
+    """Reconciles Caddy.
+
+    `sites` are the desired sites, `unused_files` the administrator's files that belong to no site,
+    and `pid` is Caddy's PID, or 0.
+    """
 
     def __init__(self, folder: Path, tracking: BriefTracking) -> None:
         self._tracking = tracking
         self.caddy = Caddy(folder / "caddy")
         self._file = folder / "served.json"
         self._served = _Served()
-        with suppress(FileNotFoundError, msgspec.DecodeError):  # it costs one reload
+        with suppress(FileNotFoundError, msgspec.DecodeError):  # losing it costs one reload
             self._served = msgspec.json.decode(self._file.read_bytes(), type=_Served)
         self.sites = self._served.sites
         self.faults: dict[str, SiteFault] = {}
@@ -94,14 +99,19 @@ class DomainProxy:
         self._guarded_file = folder / "guarded.json"
         self.guarded: list[GuardedPath] = []
         self.program: CaddyProgram | None = None
-        self.is_waiting = False  # a change waits for the orders of certificates
+        self.is_waiting = False  # a change is waiting for ACME orders
         self.pid = 0
         self._refusals: dict[tuple[str, str], str] = {}  # by program and a site's configuration
 
     def apply(
         self, containers: Sequence[Container], settings: DomainSettings, *, force: bool
     ) -> None:
-        """Start, reload or stop Caddy as needed; `force` reloads. Raises SampanError, OSError."""
+        """Start, reload or stop Caddy as needed; `force` reloads even without a change.
+
+        Writes guarded.json and served.json, switches the conntrack rule, and deletes unused
+        certificate copies. Updates `sites`, `problems` and `unused_files`. Raises SampanError and
+        OSError.
+        """
         known = read_guarded(self._guarded_file)
         self.guarded = plan_guarded(known, containers)
         if self.guarded != known:
@@ -137,7 +147,11 @@ class DomainProxy:
         self.strays = own.list_strays(holders, "\n".join(mentions))
 
     def release(self, place: str, containers: Sequence[Container]) -> None:
-        """Forget the login of a path whose container is gone. Raises NotFound, Conflict."""
+        """Remove the stored login of a domain path, without reloading Caddy.
+
+        Raises Conflict if a container still has the login, and NotFound if the path isn't
+        protected.
+        """
         for container in containers:
             for route in list_routes(container):
                 if route.place == place and route.login is not None:
@@ -149,6 +163,7 @@ class DomainProxy:
         write_guarded(self._guarded_file, left)
 
     def stop(self) -> None:
+        """Stop Caddy and remove the conntrack rule."""
         self.caddy.stop()
         self._tracking.switch(is_on=False)
         self.pid = 0
@@ -183,6 +198,7 @@ class DomainProxy:
             self._served = served
 
     def _load(self, text: str) -> None:
+        """Reload Caddy with this Caddyfile, or start Caddy if it isn't running."""
         if self.pid:
             self.caddy.reload(text)
         else:
@@ -190,7 +206,7 @@ class DomainProxy:
             self.pid = self.caddy.find_pid()
 
     def _list_orders(self, sites: Sites, settings: DomainSettings) -> dict[str, OrderState]:
-        """Return the state of each domain that Caddy was given, and that lacks its certificate."""
+        """Return the ACME order state of each loaded domain that has no certificate yet."""
         reader = CertificateReader(self.caddy.folder, settings)
         orders = {}
         for name, loaded in self._served.loaded.items():
@@ -210,17 +226,20 @@ class DomainProxy:
             self._settle(name, this)
         if len(self._refusals) > known:
             return
-        for name, site in self.sites.items():  # valid, but it fails when it runs, as `bind` may
+        for name, site in self.sites.items():  # valid, but may fail at run time, like `bind`
             served = self._served.sites.get(name)
             if site.files and site.files.snippet and (not served or served.files != site.files):
                 text = render_caddyfile({name: site}, this.settings, this.program)
                 self._refusals[this.program.key, text] = refusal.message
         if len(self._refusals) == known:
             raise refusal
-        self.stop()  # it may have left a part of the refused change running
+        self.stop()  # Caddy may be running a part of the rejected change
 
     def _settle(self, name: str, this: _Round) -> DomainSite | None:
-        """Return the first form of the site that Caddy accepts; record a fallback in `faults`."""
+        """Return the first form of the site that Caddy accepts, or None if it accepts none.
+
+        Records a fallback or a bypassed access control in `problems`.
+        """
         if not is_decodable(name):  # Caddy 2.6 would notice that only in the middle of a reload
             self.faults[name] = SiteFault("its xn-- part is truncated or mistyped", _UNSERVED)
             return None
@@ -257,7 +276,7 @@ class DomainProxy:
     def _judge(self, name: str, site: DomainSite, this: _Round, *, is_new: bool = False) -> str:
         """Return why Caddy rejects a site, or "". Rejections are cached.
 
-        Runs `caddy validate` only for new files or in a thorough round.
+        Runs `caddy validate` only for new files or with `is_thorough`.
         """
         text = render_caddyfile({name: site}, this.settings, this.program)
         key = (this.program.key, text)
@@ -283,7 +302,7 @@ def _list_container_names(containers: Sequence[Container]) -> set[str]:
 
 
 def _explain_refusal(refusal: str, text: str, name: str, files: SiteFiles) -> str:
-    """Return Caddy's refusal with the administrator's file and line in place of our Caddyfile's."""
+    """Return Caddy's error with the administrator's file and line instead of the Caddyfile's."""
     place = _PLACE.search(refusal)
     reason = _PLACE.sub("", refusal).removeprefix(_PREAMBLE)
     if place and files.snippet:

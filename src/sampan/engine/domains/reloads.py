@@ -5,7 +5,7 @@ yet: new connections and idle keep-alive connections. These steps drain them fir
 
     1. new connections wait in the kernel (`linux/net/reuseport.py`)
     2. while the symlink `reloading` exists, each response closes its keep-alive connection
-    3. the reload begins when the old connections are gone or quiet
+    3. the reload begins when the old connections are closed or idle
     4. the waiting connections move to the new server
 
 Steps 1 and 2 end automatically if the daemon is killed. All functions block.
@@ -27,13 +27,13 @@ from sampan.linux.net.tcpdiag import TcpListener, list_established, list_listene
 
 log = logging.getLogger(__name__)
 
-_QUIET_S = 1.0  # longer than a visitor takes from one step of a handshake to the next
-_SETTLE_S = 2.0  # at most: downloads, WebSockets and HTTP/2 continue, and lose nothing
+_QUIET_S = 1.0  # longer than the gap between two steps of a client's handshake
+_SETTLE_S = 2.0  # downloads, WebSockets and HTTP/2 outlast this without loss
 _CLOSE_S = 1.0  # for the old server's listeners, which close just after the reload
-_LONGEST_HOLD_S = 10.0  # a reload that hangs keeps no visitor waiting
+_LONGEST_HOLD_S = 10.0  # so that a hung reload doesn't block clients
 _LOOK_S = 0.02
 
-_Peer = tuple[int, str, int]  # our port, and the visitor's address and port
+_Peer = tuple[int, str, int]  # the local port, and the client's address and port
 
 
 @contextmanager
@@ -76,7 +76,7 @@ def _end_connections(folder: Path) -> None:
 
 
 def _read_quiet_s() -> dict[_Peer, float]:
-    """Return how long each visitor's connection has been quiet."""
+    """Return how long each client connection has been idle."""
     return {
         (port, str(connection.remote), connection.remote_port): connection.quiet_s
         for port in WEB_PORTS

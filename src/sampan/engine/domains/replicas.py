@@ -48,7 +48,8 @@ def choose_way(replicas: Sequence[SiteReplica], now_ns: int) -> UpstreamPool:
 def _may_reuse_connections(replicas: Sequence[SiteReplica]) -> bool:
     """Return whether all running replicas allow keep-alive, and no update is in progress.
 
-    A slot passes to the new container, but pooled connections to it would stay with the old one.
+    A slot passes to the new container, but pooled connections to it would still reach the old
+    container.
     """
     if any(replica.container.succession for replica in replicas):
         return False
@@ -60,9 +61,9 @@ def _can_answer(replica: SiteReplica, now_ns: int) -> bool:
     container = replica.container
     if not replica.address or replica.is_stopping or container.state.paused:
         return False
-    if replica.is_on_trial:  # the update may yet be undone, with all that it has written
+    if replica.is_on_trial:  # the update may still be undone, along with its writes
         return False
-    # Under gVisor or Kata no listener can be seen. A port of the host may be another program's.
+    # Under gVisor or Kata, listeners are invisible. A host port may belong to another process.
     is_overdue = not is_young(container, now_ns) and container.host.NetworkMode != HOST
     return replica.is_listening or is_overdue
 
@@ -75,9 +76,10 @@ def _is_well(replica: SiteReplica) -> bool:
 def list_trial_sharers(
     containers: Sequence[Container], stopping: Collection[int]
 ) -> list[Container]:
-    """Return the successors in others' networks whose old containers have stopped serving. Pure.
+    """Return the successors that share a network namespace and whose old containers stopped.
 
-    `stopping` has the pids of the containers that are about to get their stop signal.
+    `stopping` has the pids of the containers that are about to get their stop signal, which count
+    as stopped. Pure.
     """
     serving = {
         container.id
@@ -112,7 +114,7 @@ def is_young(container: Container, now_ns: int) -> bool:
 
 
 def is_expected(replica: SiteReplica, now_ns: int) -> bool:
-    """Return whether the container serves, or will without another command of its owner."""
+    """Return whether the container serves, or will serve without further user action."""
     container = replica.container
     state = container.state
     if part := container.succession:
@@ -129,6 +131,7 @@ def is_expected(replica: SiteReplica, now_ns: int) -> bool:
 
 
 def _choose_wait_s(replica: SiteReplica) -> float:
+    """Return how long requests wait for this replica: its update timeout, up to the maximum."""
     with suppress(InvalidArgument):
         if timeout_s := read_policy(replica.container.own_labels).timeout_s:
             return min(timeout_s, LONGEST_WAIT_S)
@@ -174,5 +177,5 @@ def _list_open_files(process: Path) -> set[str]:
     files = set()
     for descriptor in (process / "fd").iterdir():
         with suppress(FileNotFoundError):  # it was closed
-            files.add(os.readlink(descriptor))  # noqa: PTH115 - no path
+            files.add(os.readlink(descriptor))  # noqa: PTH115 - not a path
     return files

@@ -1,4 +1,4 @@
-"""Read from a container's labels what it serves: names, their paths, and redirects. Pure."""
+"""Read from a container's labels what it serves: domains, their paths, and redirects. Pure."""
 
 import hashlib
 from collections.abc import Mapping, Sequence
@@ -20,10 +20,10 @@ from sampan.wire.containers import ContainerConfig, HostSettings
 
 
 class DomainRoute(Struct, frozen=True):
-    """A domain, or a path of it, that leads to a container's port. `path` is "" for the whole name.
+    """A domain or domain path, routed to a container's port. `path` is "" for the whole domain.
 
-    `login` has the accounts: None for an open route, and "" for one that nobody may enter.
-    With `keepalive`, Caddy may reuse its connections to the container.
+    `login` has the accounts: None for a public route, and "" to deny everyone. With `keepalive`,
+    Caddy may reuse its connections to the container.
     """
 
     name: str
@@ -35,12 +35,12 @@ class DomainRoute(Struct, frozen=True):
 
     @property
     def place(self) -> str:
-        """The name with the path, in lower case: letter case doesn't tell routes apart."""
+        """The domain with the path, in lower case, because routes are case-insensitive."""
         return self.name + self.path.lower()
 
 
 def list_routes(container: Container) -> list[DomainRoute]:
-    """Return the container's routes in the order of its label; copies of it have none."""
+    """Return the container's routes in label order; a copy of a container has no routes."""
     labels = container.own_labels
     if DOMAIN not in labels or not container.kind.has_domain:
         return []
@@ -78,7 +78,7 @@ def _read_login(text: str) -> str:
 
 
 def list_redirects(container: Container) -> dict[str, str]:
-    """Return the names that redirect, each with the container's first domain."""
+    """Map each redirecting domain to its target, the container's first domain."""
     text = container.own_labels.get(DOMAIN_REDIRECT)
     if text and (routes := list_routes(container)):
         with suppress(ValueError):  # older versions accepted any text
@@ -87,7 +87,7 @@ def list_redirects(container: Container) -> dict[str, str]:
 
 
 def list_names(container: Container) -> set[str]:
-    """Return the names that the container serves or redirects."""
+    """Return the domains that the container serves or redirects."""
     return {*(route.name for route in list_routes(container)), *list_redirects(container)}
 
 

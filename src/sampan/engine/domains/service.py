@@ -34,7 +34,7 @@ log = logging.getLogger(__name__)
 ROUND_S = 30.0
 RETRY_S = 5.0
 _ORDERS_S = 0.5  # poll interval while a change waits for ACME orders
-_PAUSE_S = 0.2  # between rounds: for the rest of a change, and for a Caddy that ends at once
+_PAUSE_S = 0.2  # batches changes, and throttles a Caddy that exits at once
 _PROXY = "proxy Caddy"
 _COMMAND = "sampan domains"
 _OLD_CADDY = (
@@ -53,15 +53,16 @@ class Domains(ContainerVerb, kw_only=True):
     _has_applied: asyncio.Event = field(default_factory=asyncio.Event)
     _probe: TlsProbe = field(default_factory=TlsProbe)
     _round: asyncio.Lock = field(default_factory=asyncio.Lock)
-    _failure: str = ""  # why Caddy doesn't serve the wanted sites
+    _failure: str = ""  # why Caddy doesn't serve the desired sites
     _is_forced: bool = False
-    _reported: dict[str, bool] = field(default_factory=dict)  # by subject: whether it is open
+    # By subject: whether a problem is open.
+    _reported: dict[str, bool] = field(default_factory=dict)
 
     def wake(self) -> None:
         self._woken.set()
 
     def reconfigure(self, settings: DomainSettings) -> None:
-        """Take new settings; if a certificate has failed, let Caddy try it again at once."""
+        """Apply new settings; if a problem is open, force a reload, which retries certificates."""
         self.settings = settings
         self._is_forced = any(self._reported.values())
         self.wake()
@@ -102,7 +103,10 @@ class Domains(ContainerVerb, kw_only=True):
         return rows
 
     async def release(self, place: str) -> None:
-        """Open a path whose container with the login is gone. Raises NotFound, Conflict."""
+        """Make a protected path public after its container is gone, and reconcile Caddy.
+
+        Raises NotFound and Conflict.
+        """
         async with self._round:
             await self.workers.run(self.proxy.release, place, self.registry.list_all())
             await self._apply()
@@ -118,6 +122,10 @@ class Domains(ContainerVerb, kw_only=True):
             await self._load_login(successor)
 
     async def _load_login(self, successor: ContainerId) -> None:
+        """Reconcile Caddy now, and again when the update has been committed or undone.
+
+        Raises Unavailable if a running Caddy did not accept the change.
+        """
         async def follow_undo() -> None:
             await self.live.starts.until(
                 lambda: successor not in [half.id for half in self.registry.list_halves()]
@@ -164,7 +172,10 @@ class Domains(ContainerVerb, kw_only=True):
                 self._report(f"{kind} {name}", "", "", "is no longer used")
 
     def _name_publisher(self) -> str:
-        """Name a container that has published one of Caddy's ports: no program listens there."""
+        """Return a message if a container publishes one of Caddy's ports, or "".
+
+        No host process listens on such a port, so the port check cannot name the owner.
+        """
         for container in () if self.proxy.pid else self.registry.list_all():
             for port in container.ports:
                 if port.proto == "tcp" and port.host_port in WEB_PORTS:
@@ -172,7 +183,7 @@ class Domains(ContainerVerb, kw_only=True):
         return ""
 
     async def _look(self) -> dict[str, CertificateState]:
-        """Return the sites' certificates, and open or close their problems and those of files."""
+        """Return the sites' certificates, and open or close their certificate and file problems."""
         certificates = await self.workers.run(self._read_certificates)
         for name, state in certificates.items():
             what = "failed to renew" if state.expires else "can't be obtained"
@@ -209,10 +220,10 @@ class Domains(ContainerVerb, kw_only=True):
 
     @contextmanager
     def _watching_caddy(self) -> Iterator[None]:
-        """Wake the task when Caddy ends."""
+        """Wake the task when Caddy exits."""
         try:
             process = libc.pidfd_open(self.proxy.pid)
-        except OSError:  # it doesn't run, or has just ended
+        except OSError:  # Caddy isn't running, or has just exited
             if self.proxy.pid:
                 self.wake()
             yield

@@ -9,10 +9,10 @@ from msgspec import Struct
 from sampan.errors import InvalidArgument
 
 INTERNAL = "internal"
-# Named, since Caddy would else try a second CA, whose failure hides the first one's.
+# Set explicitly, or Caddy would try a second CA, whose error hides that of the first CA.
 LETS_ENCRYPT = "https://acme-v02.api.letsencrypt.org/directory"
 _PRIVATE = "private_ranges"
-# Values become words of a Caddyfile: no spaces, quotes or braces.
+# Values become tokens of a Caddyfile: no spaces, quotes or braces.
 _FORMS = {
     "email": (r"[\w.+=-]+@[\w.-]+", "an email address"),
     "acme": (rf"{INTERNAL}|https://[\w.:/%~@+=\[\]-]+", f"an https:// address, or {INTERNAL}"),
@@ -29,10 +29,10 @@ class DomainSettings(Struct, frozen=True):
     acme: str = LETS_ENCRYPT
     acme_root: str = ""
     folder: str = ""
-    trusted_proxies: str = ""  # networks with spaces
+    trusted_proxies: str = ""  # space-separated networks
 
     def is_internal(self, name: str) -> bool:
-        """Return whether Caddy's own CA signs for the name."""
+        """Return whether Caddy's own CA issues the domain's certificate."""
         private = (".localhost", ".internal", ".local", ".home.arpa")
         return self.acme == INTERNAL or f".{name}".endswith(private)
 

@@ -1,7 +1,7 @@
 """Decide which sites Caddy serves, and with which routes. Pure.
 
-Caddy before 2.7 cuts all WebSockets at a reload. So a site says nothing of its replicas
-(`upstreams.py` does), and a domain stays while any container has it, running or not.
+Caddy before 2.7 closes all WebSockets at a reload. So a site does not list its replicas
+(`upstreams.py` does), and a domain is retained while any container has it, running or not.
 """
 
 from collections.abc import Mapping, Sequence
@@ -16,7 +16,7 @@ from sampan.lib.domain_names import PROTOCOLS
 
 
 class SiteFiles(Struct, frozen=True):
-    """A site's snippet, and the path of its own certificate with the key, in Caddy's directory.
+    """A site's snippet, and the path of its custom certificate and key, in Caddy's directory.
 
     `snippet_path` and `certificate_path` name the administrator's files that they come from.
     """
@@ -37,9 +37,9 @@ class SiteRoute(Struct, frozen=True):
 
 
 class DomainSite(Struct, frozen=True):
-    """A domain with its routes, the shortest first, or else the name to which it redirects.
+    """A domain with its routes, the shortest first, or else the domain to which it redirects.
 
-    `files` is None while the site is closed, since its file can't be used.
+    `files` is None while the site is disabled because its files are unusable.
     """
 
     files: SiteFiles | None = SiteFiles()
@@ -49,7 +49,7 @@ class DomainSite(Struct, frozen=True):
 
 
 Sites = Mapping[str, DomainSite]  # by name
-Holders = Mapping[str, Sequence[Container]]  # by name, the oldest first
+Holders = Mapping[str, Sequence[Container]]  # oldest first
 
 
 def plan_sites(
@@ -57,8 +57,9 @@ def plan_sites(
 ) -> dict[str, DomainSite]:
     """Return the sites to serve, without their files.
 
-    A new name needs a running container. Those that a Compose project is about to start come with
-    its first one, so that they cause no further reloads.
+    A new domain needs a running container. The domains of containers that a Compose project is
+    about to start are added with its first running container, so that they cause no further
+    reloads.
     """
     starting: set[str] = set()
     for containers in holders.values():
@@ -100,14 +101,14 @@ def plan_site(
                 planned = SiteRoute(
                     route.path.lower(), route.protocol, route.login, route.keepalive
                 )
-                if planned.login is None and planned.path in routes:  # any replica's login holds
+                if planned.login is None and planned.path in routes:  # any replica's login applies
                     planned = replace(planned, login=routes[planned.path].login)
                 routes[planned.path] = planned
     return DomainSite(project=project, routes=tuple(routes[path] for path in sorted(routes)))
 
 
 def _rank(container: Container) -> tuple[bool, bool]:
-    """Order containers so that the labels of the last one count."""
+    """Order containers so that the labels of the last one take precedence."""
     return container.state.running, container.succession is None
 
 

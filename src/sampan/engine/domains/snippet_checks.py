@@ -1,6 +1,6 @@
 """Find the lines of a site's snippet that Caddy accepts, but that defeat an access control. Pure.
 
-Caddy sorts directives by their kind, and takes a missing password for an error. Only the snippet's
+Caddy sorts directives by their kind, and treats a missing password as an error. Only the snippet's
 own text is read, without the files that it imports.
 """
 
@@ -20,7 +20,7 @@ _STATUS = re.compile(r"[2-5]\d\d")
 
 
 class _Directive(Struct, frozen=True):
-    """A directive outside of all blocks, with the words of its own block."""
+    """A top-level directive, with the tokens of its block."""
 
     line: int
     words: list[str]
@@ -58,7 +58,7 @@ def explain_defeated_guard(snippet: str, *, has_login: bool) -> str:
 
 
 def _list_path_prefixes(matcher: _Directive) -> list[str]:
-    """Return the beginnings of the paths that a matcher is limited to; "" stands for any path."""
+    """Return the path prefixes that a matcher is limited to; "" stands for any path."""
     words = matcher.words
     if words.count("path") != 1 or words.count("{") != 1:
         return [""]
@@ -75,7 +75,7 @@ def _cut_at_wildcard(pattern: str) -> str:
 
 
 def _passes(block: _Directive, guard: _Directive, prefixes: list[str]) -> bool:
-    """Return whether a block answers a guard's paths before the guard, and doesn't repeat it."""
+    """Return whether a block serves restricted paths first, without repeating the restriction."""
     answers_first = block.words[0] in _SORTED_FIRST and not _ANSWERS.isdisjoint(block.words)
     if not answers_first or guard.words[1] in block.words:
         return False

@@ -2,9 +2,9 @@
 
     client -> Caddy on the host -> 127.x.y.z:920, :921, ... -> each replica's own port
 
-The address derives from name and path, and a replica takes its first free port, its *slot*. A slot
-passes to the successor in a rolling update like any published port, and its rule needs no daemon.
-So neither an update nor a restart touches Caddy, whose reload would cut all WebSockets.
+The address derives from the domain and path, and a replica takes its first free port, its *slot*. A
+slot passes to the successor in a rolling update like any published port, and its rule needs no
+daemon. So neither an update nor a restart touches Caddy, whose reload would close all WebSockets.
 
 Caddy learns from `upstreams.py` which slots to use.
 """
@@ -54,7 +54,7 @@ _FIRST_OPEN_PORT = "net/ipv4/ip_unprivileged_port_start"
 
 
 def list_domains(container: Container) -> dict[str, int]:
-    """Return the container's port for each domain that it serves, by the name's first route."""
+    """Return the container's port for each domain that it serves, from the domain's first route."""
     ports: dict[str, int] = {}
     for route in list_routes(container):
         ports.setdefault(route.name, route.port)
@@ -90,7 +90,7 @@ def find_upstream(container: Container, route: DomainRoute) -> str:
 
 
 def gains_login(container: Container, registry: ContainerRegistry) -> bool:
-    """Return whether a successor has a login, and will take over an open container's slot."""
+    """Return whether a successor has a login, and will take over the slot of a public route."""
     old = registry.find(container.part.other) if container.succession else None
     if old is None:
         return False
@@ -134,7 +134,7 @@ def _list_warnings(container: Container) -> list[str]:
         warnings.append(f"label {DOMAIN_KEEPALIVE} has no effect with the protocol h2c")
     policy = container.host.RestartPolicy
     if container.kind.is_saved and (not policy or policy.Name in {"", "no"}):
-        # Compose puts the id of a container before the name of its replacement, for a moment.
+        # Compose temporarily prefixes a replacement's name with the old container's ID.
         name = re.sub(r"^[0-9a-f]{12}_", "", container.known_name) or "the container"
         warnings.append(
             f"{name} has no restart policy, so its site stays down after a reboot:"
@@ -172,7 +172,7 @@ class DomainTargets(ContainerFeature, kw_only=True):
 
     # Given Compose files and a service, returns the key under which a login is misplaced, or "".
     read_misplaced: Callable[[Sequence[str], str], str] | None = None
-    # By id; the records of these may not say "running" yet.
+    # Starting containers by ID; their records may not say "running" yet.
     _claimed: dict[str, Container] = field(default_factory=dict)
 
     async def admit(
@@ -192,7 +192,7 @@ class DomainTargets(ContainerFeature, kw_only=True):
         return container, warnings
 
     async def _check_login_is_passed(self, container: Container) -> None:
-        """Raise InvalidArgument for a login that is written where it reaches no container."""
+        """Raise InvalidArgument for a login setting in a location where it has no effect."""
         labels = container.own_labels
         if DOMAIN_LOGIN in labels or not list_routes(container):
             return
@@ -203,7 +203,7 @@ class DomainTargets(ContainerFeature, kw_only=True):
         )
         if not place and self.read_misplaced and (files := labels.get(_FILES_LABEL)):
             arguments = (files.split(","), labels.get(SERVICE_LABEL, ""))
-            with suppress(TimeoutError):  # Docker's Compose has read them a moment ago
+            with suppress(TimeoutError):  # Docker Compose has just read these files
                 place = await self.workers.run_within(
                     _FILES_S, self.read_misplaced, *arguments, key=files
                 )
@@ -250,7 +250,7 @@ class DomainTargets(ContainerFeature, kw_only=True):
         for other in [*self._claimed.values(), *self.registry.list_all()]:
             for route in list_routes(other):
                 twin = places.get(derive_address(route.place), route.place)
-                if twin != route.place:  # one in 8 million
+                if twin != route.place:  # hash collision: one in 8 million
                     raise Conflict(f"one engine can't serve both {twin} and {route.place}")
             if other.state.running or other.id in self._claimed:
                 for name in sorted(names & list_names(other)):

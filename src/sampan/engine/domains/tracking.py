@@ -34,7 +34,7 @@ class BriefTracking:
         self._is_on: bool | None = None  # None: an earlier daemon may have left the table
 
     def switch(self, *, is_on: bool) -> None:
-        """Add or remove the table, unless that was the last change. A failure is only logged."""
+        """Add or remove the table, unless it is already in that state. A failure is only logged."""
         if not self._table or is_on == self._is_on:
             return
         self._is_on = is_on

@@ -1,4 +1,4 @@
-"""Tell Caddy which replicas can serve, by files that it looks at for each request.
+"""Tell Caddy which replicas can serve, through files that it checks for each request.
 
     <caddy>/ways/KEY/
         all/HOST:PORT -> /proc/PID/stat       each replica that gets requests
@@ -30,11 +30,11 @@ WAITING_SOCKET = "waiting.sock"
 LONGEST_WAIT_S = 60.0
 
 _EACH = "each"
-_TURNS = tuple(map("".join, product("0123456789abcdef", "89ab")))  # as a UUID has them
+_TURNS = tuple(map("".join, product("0123456789abcdef", "89ab")))  # possible UUID digits
 
 
 class UpstreamPool(Struct, frozen=True):
-    """The replicas that get a site's requests: each one's pid by its `HOST:PORT`.
+    """The replicas that get a site's requests: their PIDs by `HOST:PORT`.
 
     Without a replica, requests wait for `wait_s`; that is 0 if none is expected.
     """
@@ -64,6 +64,7 @@ def make_open_folder(path: Path) -> None:
 
 
 def _write_way(folder: Path, way: UpstreamPool) -> None:
+    """Update one pool's symlinks, adding the new replicas before removing the old ones."""
     if not way.keepalive:
         (folder / POOLED).unlink(missing_ok=True)
     for path in (folder, folder / ALL, folder / ONLY, folder / _EACH):

@@ -21,7 +21,7 @@ from sampan.lib.labels import DOMAIN_PROTOCOL
 _HANDSHAKE_S = 1.0
 _SILENT_S = 60.0  # between probes of an unresponsive container
 
-_Run = tuple[str, int, int]  # a container's id and start, and the port
+_Run = tuple[str, int, int]  # a container's ID and start time, and the port
 _Member = tuple[Container, DomainRoute]
 
 
@@ -31,11 +31,11 @@ class DomainTarget(Struct, frozen=True):
 
 
 class DomainView(Struct, frozen=True):
-    """One row of `GET /sampan/domains`. `Targets` are the containers that run.
+    """One row of `GET /sampan/domains`. `Targets` are the running containers.
 
-    `Issuer` and `Expires` (RFC 3339) are "" without a certificate, and `Error` if all is well.
-    `Files` are the administrator's files that apply; a file of no domain has a row without `Name`.
-    `Notice` is the same in all rows: what the installed Caddy can't do.
+    `Issuer` and `Expires` (RFC 3339) are "" without a certificate, and `Error` is "" without an
+    error. `Files` are the administrator's files that apply; a file of no domain has a row without
+    `Name`. `Notice` is the same in all rows: what the installed Caddy can't do.
     """
 
     Name: str
@@ -57,7 +57,7 @@ def describe_site(
     certificate: CertificateState,
     error: str,
 ) -> list[DomainView]:
-    """Return a site's rows; `error` comes before those of its certificate and routes. Blocks."""
+    """Return a site's rows; `error` overrides certificate and route errors. Blocks."""
     files = site.files or SiteFiles()
     row = DomainView(
         name,
@@ -121,7 +121,7 @@ class TlsProbe:
         self._context.verify_mode = ssl.CERT_NONE
 
     async def complete(self, row: DomainView, containers: Sequence[Container]) -> DomainView:
-        """Return the row, with an error if its first target wants HTTPS and gets plain HTTP."""
+        """Return the row, with an error if its first target serves HTTPS but gets plain HTTP."""
         if row.Error or not row.Targets:
             return row
         target = row.Targets[0].Container
@@ -133,6 +133,11 @@ class TlsProbe:
         return row
 
     async def _speaks_tls(self, container: Container, route: DomainRoute) -> bool:
+        """Return whether a TLS handshake with the container succeeds.
+
+        Caches the result. If the container is unreachable, returns False and doesn't probe it again
+        for a minute.
+        """
         key = (container.id, container.state.started_ns, route.port)
         host, _, port = find_upstream(container, route).rpartition(":")
         if not host or key in self._answers or time.monotonic() < self._silent_until.get(key, 0):

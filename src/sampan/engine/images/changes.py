@@ -1,4 +1,4 @@
-"""`--change` of import and commit: Dockerfile instructions on an image's configuration."""
+"""`--change` of import and commit: apply Dockerfile instructions to an image's configuration."""
 
 import posixpath
 from collections.abc import Sequence

@@ -26,7 +26,7 @@ from sampan.wire.containers import ContainerConfig
 
 
 class ContainerCommit(StoreUser, kw_only=True):
-    """Makes images of containers' writable layers."""
+    """Creates images from containers' writable layers."""
 
     tagger: Tagger
     events: ImageEvents
@@ -53,6 +53,7 @@ class ContainerCommit(StoreUser, kw_only=True):
     def _commit(
         self, container: Container, request: CommitRequest, config: ImageRunConfig
     ) -> Image:
+        """Store the writable layer, without mount placeholders, as a new image. Blocks."""
         upper = self.snapshots.upper(container.id)
         hidden = find_placeholders(upper, self.snapshots.lowers(container.id))
         parent = self.images.get(container.image_id)
@@ -87,7 +88,7 @@ class ContainerCommit(StoreUser, kw_only=True):
 def merge(asked: ImageRunConfig, container: ImageRunConfig) -> ImageRunConfig:
     """Merge a requested config with the container's config; requested values take precedence."""
 
-    def pick(name: str) -> Any:  # a member of either, by name
+    def pick(name: str) -> Any:  # a field of either config
         return getattr(asked, name) or getattr(container, name)
 
     entrypoint, command = merge_argv(asked, container)
@@ -117,7 +118,7 @@ def _merge_health(asked: HealthSpec | None, base: HealthSpec | None) -> HealthSp
 
 
 def _to_image_config(config: ContainerConfig) -> ImageRunConfig:
-    """Return the members of a container's config that an image's config has."""
+    """Return the fields of a container's config that an image's config has."""
     values = {name: getattr(config, name) for name in ImageRunConfig.__struct_fields__}
     health = config.Healthcheck
     values["Healthcheck"] = None if health is None else HealthSpec(**to_plain(health))

@@ -7,7 +7,7 @@ from sampan.store.images import Image
 
 
 class ImageEvents:
-    """Publishes with the attributes that Docker gives: the image's labels, and `name`."""
+    """Publishes events with Docker's attributes: the image's labels, and `name`."""
 
     def __init__(self, log: EventLog) -> None:
         self._log = log

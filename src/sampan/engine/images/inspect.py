@@ -24,7 +24,7 @@ from sampan.wire.images import (
     LayersView,
 )
 
-DRIVER = "overlay2"  # clients test for Docker's name of it
+DRIVER = "overlay2"  # clients test for Docker's driver name
 MISSING = "<missing>"
 
 
@@ -151,7 +151,7 @@ class ImageInspector(StoreUser, kw_only=True):
 
 
 def container_config(config: ImageRunConfig) -> ContainerConfig:
-    """Return an image's config as the API shows it, with all members of a container's."""
+    """Return an image's config as the API shows it, with all fields of a container config."""
     values = msgspec.structs.asdict(config)
     if config.Healthcheck is not None:
         values["Healthcheck"] = HealthConfig(**msgspec.structs.asdict(config.Healthcheck))

@@ -78,7 +78,7 @@ class ImageListing(StoreUser, kw_only=True):
         return summaries
 
     def _count_users(self, item: ListedImage) -> int:
-        """Count the containers of an image, of all its platforms."""
+        """Count the containers that use any platform of an image."""
         return sum(len(self.users.users_of(image.id)) for image in (item.image, *item.others))
 
     def _add_manifests(self, summaries: Summaries, named: Shown, identity: bool) -> Summaries:
@@ -117,7 +117,7 @@ class ImageListing(StoreUser, kw_only=True):
         return [summarise(item) for item in named], named
 
     def _measure_shared(self, images: Iterable[Image]) -> dict[Digest, int]:
-        """Return for each image the bytes of its layers that other images have too."""
+        """Return for each image the bytes of its layers that other images share."""
         chains = {image.id: list_chain_ids(image.spec) for image in images}
         users = self.images.uses.count(LAYER + layer for own in chains.values() for layer in own)
         return {
@@ -145,7 +145,7 @@ def compile_filters(images: ImageStore, filters: Filters) -> Callable[[Image], b
 def _select_names(
     image: Image, tagged: Names, known: Names, filters: Filters
 ) -> ListedImage | None:
-    """Return the image with the names to show; None if the filters on names leave it out."""
+    """Return the image with the names to show; None if the name filters exclude it."""
     patterns = filters.get("reference")
     references = tagged.get(image.id, [])
     digests = known.get(image.id, [])
@@ -175,7 +175,7 @@ def summarise(item: ListedImage) -> ImageSummary:
 
 
 def parse_until(text: str) -> int:
-    """Parse the time or duration of an `until` filter to nanoseconds since 1970."""
+    """Parse an `until` filter's time or duration to Unix nanoseconds. Raises InvalidArgument."""
     try:
         return gotime.parse_moment_ns(text)
     except ValueError as error:

@@ -62,7 +62,7 @@ def _copy(ingest: LayerIngest, source: BlockingSource) -> None:
 
 
 class LayerAdder(StoreUser, kw_only=True):
-    """Makes images with one new layer; nothing is visible before the image's row is committed."""
+    """Creates images with one new layer; nothing is visible before the image's row is committed."""
 
     async def from_stream(
         self, chunks: AsyncIterator[bytes], spec: ImageSpec, entry: History

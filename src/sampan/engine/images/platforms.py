@@ -75,7 +75,7 @@ class PlatformViews(StoreUser, kw_only=True):
         return None if descriptor is None else describe(descriptor)
 
     def identity(self, named_image: NamedImage) -> ImageIdentity | None:
-        """Return where the image was pulled from and whether it was built here, if known."""
+        """Return where the image was pulled from and whether it was built locally, if known."""
         known = [] if named_image.top is None else self.images.tops.repositories(named_image.top)
         created = gotime.format_ns(named_image.image.created_ns)
         if not known and not named_image.image.built_here:

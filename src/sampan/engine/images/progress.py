@@ -71,7 +71,7 @@ def render(current: int, total: int) -> str:
 
 
 class StorageFailed(Internal):
-    """The disk is full or broken; `what` says what couldn't be stored."""
+    """The disk is full or failing; `what` says what couldn't be stored."""
 
     def __init__(self, *, what: str, error: OSError | sqlite3.Error) -> None:
         reason = str(error)
@@ -106,7 +106,7 @@ class ProgressQueue:
         self._changed.set()
 
     async def items(self) -> AsyncIterator[Progress]:
-        """Remove and yield messages until `end` has been called and the queue is empty."""
+        """Remove and yield messages until `close` has been called and the queue is empty."""
         while True:
             while self._items:
                 yield self._items.pop(next(iter(self._items)))

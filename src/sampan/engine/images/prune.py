@@ -94,7 +94,7 @@ class ImagePruner(StoreUser, kw_only=True):
             images = images[1:]
 
     def _list_names_to_remove(self, image: Image, dangling: bool) -> list[str]:
-        """List the names, or the id, whose removal prunes the image; none if it must stay."""
+        """List the names, or the id, whose removal prunes the image; [] if it must remain."""
         references = self.images.list_names(image.id)
         if dangling and any(reference.tag is not None for reference in references):
             return []

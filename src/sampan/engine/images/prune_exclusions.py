@@ -21,7 +21,7 @@ class SparedImages(StoreUser, kw_only=True):
     list_cached: Callable[[], Iterable[str]] = tuple  # ids
     list_of_jobs: Callable[[], Iterable[str]] = tuple  # names
     list_of_swarm: Callable[[], Iterable[str]] = tuple  # names and ids that its services need later
-    map_replaced: Callable[[], Mapping[str, int]] = dict  # ids, and how many changes ago
+    map_replaced: Callable[[], Mapping[str, int]] = dict  # age in changes, by image ID
 
     async def list_all(self) -> set[str]:
         """Return the ids of all retained images, including cached build steps."""
@@ -41,7 +41,7 @@ class SparedImages(StoreUser, kw_only=True):
         """Return the ids of the images to retain for `names`, jobs and rollbacks.
 
         Older rollback images are added newest first if they fit the size limit. Data shared with
-        retained images or with containers' images (`contained`) does not count.
+        retained images or with containers' images (`in_use`) does not count.
         """
         chosen = {image for image, ago in replaced.items() if not ago}
         for name in (*names, *self.list_of_jobs()):

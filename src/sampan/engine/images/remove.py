@@ -40,11 +40,11 @@ class Garbage(Protocol):
     """Blocking garbage collection hooks, called before and after removals."""
 
     def keep_needed(self, images: Sequence[Digest]) -> None:
-        """Keep those of the images that the trash needs, before a prune removes them."""
+        """Retain the images that the trash needs, before a prune removes them."""
         ...
 
     def collect(self, deleted: Sequence[str] | None) -> None:
-        """Free the space of the images that `rmi` deleted; with None, after a prune, all."""
+        """Free the space of the images that `rmi` deleted; with None (a prune), of all garbage."""
         ...
 
 
@@ -72,7 +72,7 @@ class RemovalReport(Struct):
 
 
 class ReleasedLayers(Struct, frozen=True):
-    """The layers that only a removed image had, the highest first."""
+    """The layers that only a removed image used, topmost first."""
 
     chains: Sequence[ChainId] = ()
     size_bytes: int = 0
@@ -93,7 +93,8 @@ class ImageRemover(StoreUser, kw_only=True):
     ) -> list[DeleteItem]:
         """Remove a name or image, or only its `platforms`, then collect garbage.
 
-        Raises NoSuchImage, PlatformMismatch, ReferenceInUse, ImageInUse.
+        Publishes "untag" and "delete" events. Raises NoSuchImage, PlatformMismatch, ReferenceInUse,
+        ImageInUse.
         """
         if not platforms:
             removal = await self.remove_quietly(name, force=force, no_prune=no_prune)
@@ -141,7 +142,8 @@ class ImageRemover(StoreUser, kw_only=True):
     ) -> Sequence[Image]:
         """Remove the unused images with one commit; with `untagged`, only those without a tag.
 
-        Stops at the first image that has other platforms, and returns it with those after it.
+        Adds to `removal` and publishes events. Stops at the first image that has other platforms,
+        and returns that image and the remaining unused images.
         """
         async with self.users.removing:
             free = [image for image in images if not self.users.users_of(image.id)]
@@ -183,7 +185,7 @@ class ImageRemover(StoreUser, kw_only=True):
     async def _remove_found(
         self, name: str, image: Image, others: Sequence[Image], force: bool, no_prune: bool
     ) -> RemovalReport:
-        """Untag the image as `name` asks, and delete it if no other name keeps it."""
+        """Untag the image as `name` specifies, and delete it if it has no other name."""
         removal = RemovalReport()
         by_name = await self.workers.run(self._is_name, name)
         names = await self._list_names(image)
@@ -205,7 +207,10 @@ class ImageRemover(StoreUser, kw_only=True):
     async def _delete(
         self, image: Image, removal: RemovalReport, *, force: bool, no_prune: bool, quiet: bool
     ) -> None:
-        """Delete the image, then its nameless parents. With `quiet` a conflict is no error."""
+        """Delete the image, then its unnamed parents.
+
+        With `quiet`, a conflict only skips the deletion.
+        """
         names = await self._list_names(image)
         try:
             await self._check(image, names, force=force)
@@ -247,7 +252,7 @@ class ImageRemover(StoreUser, kw_only=True):
         return self._measure_released([image])[image.id]
 
     def _measure_released(self, removed: Sequence[Image]) -> dict[Digest, ReleasedLayers]:
-        """Return the layers that no image has any more, each with the last one that had it."""
+        """Return the layers that are now unused, by the last removed image that used them."""
         released = {}
         seen = set[ChainId]()
         for image in reversed(removed):
@@ -318,7 +323,7 @@ def _is_one_repository(names: Sequence[Reference]) -> bool:
 
 
 def _find_user(users: Sequence[ImageUser], *, running: bool) -> ImageUser | None:
-    """Return the first of an image's containers that is running, or stopped, as asked."""
+    """Return the first of an image's containers that is running, or stopped, as requested."""
     return next((user for user in users if user.running == running), None)
 
 

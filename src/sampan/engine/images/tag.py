@@ -35,7 +35,7 @@ class Tagger:
 
 
 def parse_new_name(repo: str, tag: str = "") -> Reference:
-    """Parse a name to give, with `latest` as default tag. Raises InvalidArgument."""
+    """Parse a new image name, with `latest` as default tag. Raises InvalidArgument."""
     reference = parse_reference(repo)
     if reference.digest is not None:
         raise InvalidArgument("refusing to create a tag with a digest reference")

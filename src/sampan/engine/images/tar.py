@@ -64,7 +64,7 @@ class Importer(StoreUser, kw_only=True):
         message: str = "",
         platform: Platform | None = None,
     ) -> AsyncIterator[Progress]:
-        """Make a one-layer image of a file system archive; yield its id as the only progress."""
+        """Create a one-layer image from a file system archive; yield only its ID as progress."""
         wanted = _plan_import(
             "-", repo=repo, tag=tag, changes=changes, message=message, platform=platform
         )
@@ -81,7 +81,7 @@ class Importer(StoreUser, kw_only=True):
         message: str = "",
         platform: Platform | None = None,
     ) -> AsyncIterator[Progress]:
-        """Download a file system archive and make a one-layer image of it, yielding progress."""
+        """Create a one-layer image from the file system archive at a URL, yielding progress."""
         wanted = _plan_import(
             source, repo=repo, tag=tag, changes=changes, message=message, platform=platform
         )
@@ -121,7 +121,8 @@ class Loader(StoreUser, kw_only=True):
     ) -> AsyncGenerator[Progress, None]:
         """Load an archive's images, or only those of `platforms`, yielding progress.
 
-        A failure is yielded as the last object, where clients look for it.
+        Publishes a "load" event for each image. A failure is not raised but yielded as the last
+        message, where clients look for it.
         """
 
         async def work(report: Report) -> None:
@@ -155,7 +156,8 @@ class Saver(StoreUser, kw_only=True):
     ) -> AsyncGenerator[bytes, None]:
         """Yield one archive of the named images, or only of their `platforms`.
 
-        Raises NoSuchImage, PlatformMismatch before the first byte.
+        Raises NoSuchImage, PlatformMismatch before the first byte. Publishes a "save" event for
+        each image after the last byte.
         """
         wanted = await self.workers.run(self._resolve, names, platforms)
         plain, published = await self.workers.run(self._sort, wanted)
@@ -206,7 +208,7 @@ class Saver(StoreUser, kw_only=True):
         ] or [named_image]
 
     def _resolve_one(self, name: str) -> list[tuple[NamedImage, Reference | None]]:
-        """Return the images that a name means: without a tag, all tags of its repository."""
+        """Return the images that a name refers to: without a tag, all tags of its repository."""
         try:
             reference = parse_reference(name)
         except (InvalidReference, IdentifierAsName):

@@ -17,7 +17,7 @@ class ImageUser(Struct, frozen=True):
 class ImageUsers(Protocol):
     """In-memory lookups for removal, prune and listing; called on the event loop."""
 
-    removing: asyncio.Lock  # new containers wait for it
+    removing: asyncio.Lock  # container creation waits for this lock
 
     def users_of(self, image: Digest) -> Sequence[ImageUser]: ...
 

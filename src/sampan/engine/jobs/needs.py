@@ -1,6 +1,6 @@
-"""Name the volumes and networks that jobs need for their next runs, so that prunes spare them.
+"""List the volumes and networks that jobs need for their next runs, so that prunes retain them.
 
-Between two runs a job may have no container, so only its stored request tells what it uses.
+Between two runs a job may have no container, so only its stored request shows what it uses.
 """
 
 from sampan.engine.backups.sources import list_job_mounts

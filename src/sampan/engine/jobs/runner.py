@@ -2,9 +2,10 @@
 
     pending --> running --> succeeded | failed | timed_out | cancelled
 
-Callers only commit a decision (`begin_run`, `cancel`, `remove`); the job's own task, `attend`,
+Callers only commit a decision (`begin_run`, `cancel`, `remove`); the job's own task, `supervise`,
 carries out whatever the record says. So the next daemon continues where a killed one stopped, and a
-client that hangs up changes nothing. A run that is missed or queued is a due time in the past.
+client that disconnects changes nothing. A missed or queued run is represented by a due time in the
+past.
 """
 
 import asyncio
@@ -38,12 +39,15 @@ from sampan.wire.recorder.wording import format_span
 
 log = logging.getLogger(__name__)
 
-RETRY_NS = 5 * NANOS  # after a failure of the disk
-OVERRUN_NS = 120 * NANOS  # past the next run's time, after which a run is a problem
+RETRY_NS = 5 * NANOS  # after a disk error
+OVERRUN_NS = 120 * NANOS  # how long a run may delay the next before it is reported
 
 
 class JobDependencies(ContainerVerb, kw_only=True):
-    """The parts that all jobs use. `find_next` takes a cron text, a time zone and a moment."""
+    """The components that all jobs use.
+
+    `find_next` takes a cron expression, a time zone and a time.
+    """
 
     store: JobStore
     clock: Clock
@@ -56,7 +60,7 @@ class JobDependencies(ContainerVerb, kw_only=True):
     async def remove_container(self, identifier: str) -> None:
         """Force-remove a run's container and its anonymous volumes, if it exists."""
         if identifier:
-            with suppress(NotFound, Conflict):  # somebody else removes it
+            with suppress(NotFound, Conflict):  # another caller is removing it
                 await self.remover.remove(identifier, force=True, volumes=True)
 
     async def delete_runs(self, job_id: str, *, keep: int = 0) -> None:
@@ -74,10 +78,10 @@ class JobRunner:
         self.schedule = self.spec.trigger.schedule if self.spec.trigger else None
         self.is_gone = False
         self._means = means
-        self._lock = asyncio.Lock()  # from reading the record to its commit
+        self._lock = asyncio.Lock()  # held from reading the record to its commit
         self._changed = asyncio.Event()  # replaced each time that it is set
-        self._is_left_over = self.is_running  # the run in flight is an earlier daemon's
-        self._began_ns: int | None = None  # that run's start, by the monotonic clock
+        self._is_left_over = self.is_running  # an earlier daemon may have launched it
+        self._began_ns: int | None = None  # when the current run started
         self._overrun = ""  # the id of the last run that was reported for lasting too long
 
     @property
@@ -94,7 +98,7 @@ class JobRunner:
         return self.run.state in {jobs.PENDING, jobs.RUNNING}
 
     def find_due(self, after_ns: int) -> int:
-        """Return the schedule's first time after a moment; 0 for a manual job."""
+        """Return the schedule's first time after `after_ns`; 0 for a manual job."""
         schedule = self.schedule
         return self._means.find_next(schedule.cron, schedule.timezone, after_ns) if schedule else 0
 
@@ -128,13 +132,17 @@ class JobRunner:
                 await self._commit(self.record, paused=paused, next_fire_at_nano=due_ns)
 
     async def cancel(self) -> str:
-        """Stop the run in flight and wait for its end; return its id, or "" if there is none."""
+        """Stop the run in flight and wait until it finishes; return its ID, or "" if idle."""
         identifier = await self._decide_end(jobs.CANCELLED)
         await self.wait_until(lambda: self.run.id != identifier or not self.is_running)
         return identifier
 
     async def remove(self, removal: str, *, if_idle: bool = False) -> bool:
-        """Cancel the run in flight and wait until the job is gone; return False if it stays."""
+        """Cancel the run in flight and wait until the job is removed.
+
+        `removal` says what happens to its runs. With `if_idle`, returns False and does nothing if
+        the job is running.
+        """
         async with self._lock:
             if if_idle and self.is_running:
                 return False
@@ -181,7 +189,10 @@ class JobRunner:
     # --- carrying them out ------------------------------------------------------------------------
 
     async def attend(self) -> None:
-        """Do what the record asks for, until the job is removed or the engine stops."""
+        """Carry out the record's decisions until the job is removed or the engine stops.
+
+        Logs errors and retries after a delay.
+        """
         while not self.is_gone:
             try:
                 if self.is_running:
@@ -191,7 +202,7 @@ class JobRunner:
                     await self._erase()
                 else:
                     await self._fire_when_due()
-            except Exception:  # a full disk, say: the step is tried again
+            except Exception:  # for example, a full disk: the step is retried
                 log.exception(fields("job.delayed", name=self.job.name))
                 await self._means.clock.sleep(RETRY_NS)
 
@@ -214,11 +225,14 @@ class JobRunner:
         cause = self.run.trigger
         is_manual = cause and not cause.scheduled_at_nano and cause.fired_at_nano <= now_ns
         if cause and is_manual and due_ns == self.find_due(self.find_due(cause.fired_at_nano)):
-            return due_ns  # that run took the place of the next
+            return due_ns  # that manual run replaced the next scheduled run
         return correct_due(due_ns, now_ns, self.find_due)
 
     async def _sleep(self, duration_ns: int, *others: asyncio.Future[Any]) -> None:
-        """Wait for a while, but only until the record changes or one of `others` is done."""
+        """Sleep until the record changes or one of `others` is done; then cancel `others`.
+
+        Sleeps no longer than `duration_ns` or the poll interval.
+        """
         sleep = self._means.clock.sleep(min(duration_ns, LOOK_NS))
         waits = [*others, asyncio.ensure_future(sleep), asyncio.ensure_future(self._changed.wait())]
         try:
@@ -236,7 +250,10 @@ class JobRunner:
             await self._watch()
 
     async def _launch(self) -> None:
-        """Create and start the run's container. No run is launched twice."""
+        """Create and start the run's container.
+
+        No run is launched twice. A failure is committed as the run's outcome.
+        """
         means = self._means
         run = self.run
         name = f"job-{self.job.name}-{run.iteration}-{short(run.id)}"
@@ -264,7 +281,7 @@ class JobRunner:
             await self._commit(self.record, latest_run=replace(run, state=jobs.RUNNING))
 
     async def _watch(self) -> None:
-        """Wait for the next thing that happens to the run's container, and act on it."""
+        """Act on the state of the run's container: record its exit, stop it, or wait."""
         means = self._means
         identifier = ContainerId(self.run.container_id)
         container = means.registry.find(identifier)
@@ -283,7 +300,7 @@ class JobRunner:
                 await means.stopper.stop(identifier)
         elif left_ns <= 0:
             await self._decide_end(jobs.TIMED_OUT)
-        else:  # a restart that is cancelled wakes nobody
+        else:  # poll while restarting: a cancelled restart sends no wakeup
             self._note_overrun()
             pause_ns = min(left_ns, NANOS) if state.restarting else left_ns
             await self._sleep(pause_ns, means.live.wait_for_exit(identifier))
@@ -315,7 +332,7 @@ class JobRunner:
         log.info(fields("job.ended", name=self.job.name, run=run.iteration, state=ending))
 
     def _note_overrun(self) -> None:
-        """Tell the recorder once that the run in flight keeps the next one from starting."""
+        """Report to the recorder, once, that the run in flight keeps the next one from starting."""
         now_ns = self._means.clock.now_ns()
         if 0 < self.job.next_fire_at_nano < now_ns - OVERRUN_NS and self._overrun != self.run.id:
             self._overrun = self.run.id
@@ -330,7 +347,7 @@ class JobRunner:
         self._means.events.note("job", action, self.job.name, None, **facts)
 
     def _note_outcome(self, ending: str) -> None:
-        """Tell the recorder how the run went; a cancelled one neither fails nor succeeds."""
+        """Report success or failure to the recorder; a cancelled run is not reported."""
         run = self.run
         facts = {"error": run.error}
         if ending == jobs.TIMED_OUT:

@@ -1,4 +1,4 @@
-"""The methods of Docker's service for jobs. Each job's own work is in `runner.py`."""
+"""The methods of Docker's gRPC jobs service. `runner.py` has the lifecycle of each job."""
 
 import asyncio
 from collections.abc import Awaitable, Callable
@@ -136,7 +136,7 @@ class JobService:
         """Remove a job and cancel its run, or delete the retained runs of a removed job."""
         removal = choose("removal", request.runs_removal, "keep", "remove", "remove-finished")
         if removal == "remove" and self._find(request.job_ref) is None:
-            await self._list_keys(request.job_ref)  # raises NoSuchJob unless it has kept runs
+            await self._list_keys(request.job_ref)  # raises NoSuchJob unless runs were retained
             await self._means.delete_runs(request.job_ref)
         else:
             await self._get(request.job_ref).remove(removal)
@@ -193,7 +193,11 @@ class JobService:
             await self._ensure(name, spec, paused=paused, is_restored=True)
 
     async def put(self, name: str, spec: JobSpec | None) -> None:
-        """Create a job, or replace it with its runs if it differs. Without `spec`, remove it."""
+        """Create a job, or replace it if its spec differs.
+
+        Without `spec`, remove the job. Replacing or removing cancels a run in flight and deletes
+        all runs. A replaced job remains paused if it was paused.
+        """
         is_paused = False
         if spec:
             with suppress(AlreadyExists):
@@ -219,7 +223,7 @@ class JobService:
             if other := self._find(name):
                 if other.record.removal:
                     raise Conflict(f"job {name} is being removed")
-                if hash_spec(other.spec) == digest:  # again: other versions hash other fields
+                if hash_spec(other.spec) == digest:  # rehash: versions differ in the fields
                     return other, False
             if not is_restored:
                 request = codec.decode(spec.container_spec, CreateRequest)
@@ -260,7 +264,7 @@ class JobService:
         return runner
 
     async def _list_keys(self, text: str) -> list[str]:
-        """Return the keys of a job's runs; `text` may be the id of a removed job, too."""
+        """Return the keys of a job's runs; a removed job's ID works too. Raises NoSuchJob."""
         means = self._means
         runner = self._find(text)
         keys = await means.workers.run(means.store.list_runs, runner.job.id if runner else text)

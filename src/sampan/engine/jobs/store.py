@@ -3,7 +3,7 @@
 job/<job id>                        the job with its latest run
 run/<job id>/<iteration>/<run id>   each run; the latest is written together with its job
 kept/<time>/<job id>                a removed job whose runs were kept
-removed/<project>                   a Compose project of which a scheduled job was removed
+removed/<project>                   a Compose project from which a scheduled job was removed
 """
 
 from contextlib import suppress
@@ -59,6 +59,7 @@ class JobStore(Struct, frozen=True):
         ]
 
     def save(self, record: JobRecord) -> None:
+        """Store the job and its latest run in one write."""
         bodies = {f"job/{record.job.id}": encode(record)}
         if run := record.job.latest_run:
             bodies[f"run/{run.job_id}/{run.iteration:012}/{run.id}"] = encode(run)
@@ -77,16 +78,17 @@ class JobStore(Struct, frozen=True):
         return runs
 
     def remove(self, job_id: str, now_ns: int) -> None:
-        """Delete a job. Its runs stay, until `list_forgotten` names it."""
+        """Delete a job. Its runs are retained until `list_forgotten` returns the job."""
         if self.list_runs(job_id):
             self.documents.put(f"kept/{now_ns:020}/{job_id}", b"")
         self.documents.remove(f"job/{job_id}")
 
     def note_unscheduled(self, project: str) -> None:
+        """Record that a scheduled job of this Compose project was removed."""
         self.documents.put(f"removed/{project}", b"")
 
     def list_unscheduled(self) -> list[str]:
-        """Return the Compose projects of which a scheduled job was ever removed."""
+        """Return the Compose projects from which a scheduled job was ever removed."""
         return [key.removeprefix("removed/") for key in self.documents.identifiers("removed/")]
 
     def list_forgotten(self) -> list[str]:

@@ -1,4 +1,4 @@
-"""Decide whether a container does what the container that it replaces or copies did.
+"""Decide whether a container is ready, compared with the container that it replaces or copies.
 
     old container -> `list_listening`, `probe_baseline` -> ReadinessRequirements
     new container -> `check_readiness(target, requirements)` -> Readiness
@@ -27,16 +27,16 @@ from sampan.engine.sites.checks import (
 from sampan.lib.concurrency.workers import Workers
 from sampan.linux.net.listeners import ListeningSocket, list_tcp_listeners
 
-_BASELINE_ATTEMPTS = 3  # one failed request must not switch the comparison off
+_BASELINE_ATTEMPTS = 3  # one failed request must not disable the comparison
 _BASELINE_RETRY_S = 0.5
 _MAX_REDIRECTS = 3
-_STARTING_STATUSES = frozenset({0, 502, 503, 504})  # 0: no answer
+_STARTING_STATUSES = frozenset({0, 502, 503, 504})  # 0: no response
 
 
 class ReadinessState(StrEnum):
     READY = "ready"
-    STARTING = "starting"  # not listening, not healthy, not answering, or answering 502 to 504
-    FAILING = "failing"  # the application answers with an error of its own; it may still recover
+    STARTING = "starting"  # not listening, not healthy, no response, or status 502 to 504
+    FAILING = "failing"  # the application returns an error of its own; it may still recover
 
 
 class ReadinessEvidence(StrEnum):
@@ -121,7 +121,7 @@ def select_probes(routes: Sequence[CheckedRoute], baseline: Collection[str]) -> 
 async def check_readiness(
     target: ProbeTarget, requirements: ReadinessRequirements, workers: Workers
 ) -> Readiness:
-    """Check a running container's ports, health status and HTTP answers, in this order."""
+    """Check a running container's ports, health status and HTTP responses, in this order."""
     listeners = await workers.run(list_tcp_listeners, target.pid)
     result = judge_listeners(target, requirements, listeners)
     for route in requirements.probes:
@@ -134,7 +134,7 @@ async def check_readiness(
 def judge_listeners(
     target: ProbeTarget, requirements: ReadinessRequirements, listeners: Sequence[ListeningSocket]
 ) -> Readiness:
-    """Judge a container by its listening sockets and its health status. Pure."""
+    """Evaluate a container's listening sockets and its health status. Pure."""
     reachable = {listener.port for listener in listeners if not listener.is_loopback}
     loopback_only = {listener.port for listener in listeners} - reachable
     # A health check reaches loopback and would pass. On the host's network, clients reach it too.
@@ -160,7 +160,7 @@ def judge_listeners(
 
 
 def judge_answer(route: CheckedRoute, answer: SiteAnswer) -> Readiness:
-    """Judge a container by its answer to the probe of a route. Pure."""
+    """Evaluate a container's response to the probe of a route. Pure."""
     path = route.check or route.front_page
     if _is_accepted(route, answer):
         redirects = " after redirects" if answer.final_path else ""

@@ -1,4 +1,4 @@
-"""Send one GET to a site: through Caddy as visitors do, or straight to one container.
+"""Send one GET to a site: through Caddy as clients do, or directly to one container.
 
 Caddy leaves requests with our User-Agent out of its log. No certificate is verified: both ends are
 on this machine, and nothing secret is sent.
@@ -23,7 +23,7 @@ from sampan.linux.namespaces import enter_netns_at
 from sampan.network.model import HOST
 
 ANSWER_S = 10.0
-_BODY_S = 1.0  # for which the rest of an answer is read, so that the server sees no broken pipe
+_BODY_S = 1.0  # read the rest, so that the server sees no broken pipe
 _LOOPBACK = "127.0.0.1"
 _REQUEST = (
     "GET {path} HTTP/1.1\r\nHost: {name}\r\nUser-Agent: sampan-check\r\nAccept: */*\r\n"
@@ -38,9 +38,9 @@ class CheckedRoute(Struct, frozen=True):
     name: str
     port: int
     path: str = ""
-    is_https: bool = False  # the container's own port
+    is_https: bool = False  # the container's own port uses TLS
     check: str = ""  # the path that the label names
-    is_asked: bool = True  # False: the label forbids our requests
+    is_asked: bool = True  # False: the label disables probes
     is_h2c: bool = False
 
     @property
@@ -64,12 +64,12 @@ class SiteAnswer(Struct, frozen=True):
 
     status: int = 0
     failure: str = ""
-    is_connected: bool = True  # with TLS, where that is spoken
+    is_connected: bool = True  # including the TLS handshake, if any
     is_tls_refused: bool = False
     is_late: bool = False
     certificate: bytes = b""  # DER
     location: str = ""  # the target of a redirect
-    final_path: str = ""  # the path that gave this answer, if redirects were followed
+    final_path: str = ""  # the path that gave this response, if redirects were followed
 
     def describe(self, path: str) -> str:
         if self.final_path:
@@ -80,12 +80,12 @@ class SiteAnswer(Struct, frozen=True):
 
     @property
     def is_well(self) -> bool:
-        """Return whether this is a good answer from a front page."""
+        """Whether the response is acceptable for a front page: any status below 500."""
         return 0 < self.status < 500
 
     @property
     def passes_check(self) -> bool:
-        """Return whether this is a good answer from a path that the owner has named."""
+        """Whether the response is acceptable for a configured check path: 2xx or 3xx."""
         return 200 <= self.status < 400
 
 
@@ -94,7 +94,7 @@ def list_checked_routes(container: Container) -> list[CheckedRoute]:
 
 
 def add_checks(routes: Sequence[DomainRoute], labels: Mapping[str, str]) -> list[CheckedRoute]:
-    """Apply `org.sampan.domain.check`. Its path is for the routes on the first route's port."""
+    """Apply `org.sampan.domain.check`. Its path applies to the routes on the first route's port."""
     label = labels.get(DOMAIN_CHECK, "")
     return [
         CheckedRoute(
@@ -190,7 +190,7 @@ async def _ask(
 ) -> SiteAnswer:
     """Connect the socket, send the GET, and close the socket. Failures are in the result.
 
-    `client` is a header line that identifies the client.
+    `client_header` is a header line that identifies the client.
     """
     writer = None
     certificate = b""
@@ -245,7 +245,7 @@ def _quote_path(path: str) -> str:
 
 
 async def _read_status(reader: asyncio.StreamReader) -> int:
-    """Return the final status of an answer. Raises ValueError if it isn't HTTP."""
+    """Return the final status of a response. Raises ValueError if it isn't HTTP."""
     while True:
         version, status, *_ = (await reader.readline()).split()
         if not version.startswith(b"HTTP/"):
@@ -257,7 +257,7 @@ async def _read_status(reader: asyncio.StreamReader) -> int:
 
 
 async def _read_location(reader: asyncio.StreamReader) -> str:
-    """Read an answer's headers up to Location, and return its value or ""."""
+    """Read a response's headers up to Location, and return its value or ""."""
     while line := (await reader.readline()).strip():
         name, _, value = line.decode(errors="replace").partition(":")
         if name.lower() == "location":

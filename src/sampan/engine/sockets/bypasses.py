@@ -45,10 +45,10 @@ class GapQuestion(Struct, frozen=True, kw_only=True):
     """A container's own labels and mounts, and the containers with which it shares something."""
 
     labels: Mapping[str, str]
-    stray: str  # where the label stands instead, if anywhere
+    stray: str  # where the label was written by mistake, or ""
     host: HostSettings
     plans: Sequence[MountPlan]
-    own_destinations: frozenset[str]  # of the mounts that it didn't inherit
+    own_destinations: frozenset[str]  # destinations of the mounts that it didn't inherit
     volumes_from: Sequence[Container] = ()
     pid_owner: Container | None = None
 
@@ -71,7 +71,7 @@ def make_proc_gap(source: str) -> SocketGap:
 
 
 def find_gaps(question: GapQuestion, sockets: Sequence[Path], exec_root: Path) -> list[SocketGap]:
-    """Return a container's bypasses; `sockets` are the full ones. Blocks."""
+    """Return a container's bypasses; `sockets` are the unrestricted sockets. Blocks."""
     gaps = [
         SocketGap(SPELLING, f'label "{key}" restricts nothing', f"write {SOCKET}=LEVEL")
         for key in list_near_guards(question.labels)
@@ -97,7 +97,7 @@ def find_gaps(question: GapQuestion, sockets: Sequence[Path], exec_root: Path) -
 
 
 def find_proc_mount(plans: Sequence[MountPlan]) -> str:
-    """Return a mount's source that is or holds a directory of a /proc, or "". Blocks.
+    """Return a mount's source that is or contains a procfs directory, or "". Blocks.
 
     /proc/PID/root leads into every container that has no more capabilities than this one.
     """
@@ -112,7 +112,7 @@ def find_proc_mount(plans: Sequence[MountPlan]) -> str:
 
 
 def _find_kernel_way(host: HostSettings) -> str:
-    """Return the setting that opens the kernel's settings or a disk of the host, or "". Blocks."""
+    """Return the option that exposes kernel parameters or a host disk, or "". Blocks."""
     if host.ReadonlyPaths is not None and "/proc/sys" not in host.ReadonlyPaths:
         return "systempaths=unconfined"  # core_pattern names a program that runs on the host
     for rule in host.DeviceCgroupRules or ():
@@ -127,7 +127,7 @@ def _find_kernel_way(host: HostSettings) -> str:
 
 
 def _list_sources(plans: Sequence[MountPlan]) -> list[str]:
-    """Return the host's paths behind the mounts, also behind volumes that are yet to be made."""
+    """Return the host paths behind the mounts, including volumes that don't exist yet."""
     sources = []
     for plan in plans:
         if plan.point.type != "image":
@@ -142,7 +142,7 @@ def _find_inherited_socket(question: GapQuestion, sockets: Sequence[Path]) -> li
         return []
     mounted = select_sockets([plan.point for plan in question.plans], sockets)
     destinations = {point.destination for point in mounted}
-    if destinations & question.own_destinations:  # the full socket was asked for
+    if destinations & question.own_destinations:  # the full socket was requested explicitly
         return []
     for other in restricted:
         if destinations & {point.destination for point in other.mounts}:

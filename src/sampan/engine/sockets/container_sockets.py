@@ -1,7 +1,7 @@
-"""The API's socket in containers: restricted by a label, and alive after a restart of the daemon.
+"""The API socket in containers: restricted by a label, and working after a daemon restart.
 
-A container's record keeps the mount as it was asked for. With `org.sampan.socket`, each start
-checks that no other way leads to a full socket, opens a socket for this run, and mounts that
+A container's record keeps the mount as requested. With `org.sampan.socket`, each start checks that
+no full socket is reachable in another way, opens a socket for this run, and mounts that socket
 instead. So the restriction follows the label through updates, undo, a restore and a reboot.
 """
 
@@ -40,8 +40,12 @@ class ContainerSockets(ContainerFeature, kw_only=True):
         *,
         is_restored: bool,
     ) -> tuple[Container, list[str]]:
-        """Check a new container; return its record and warnings, given those of its binds."""
-        if SOCKET in container.own_labels:  # its socket stands in for no missing one
+        """Check a new container, and return its record and warnings.
+
+        With the label, the bind mount `warnings` are replaced. Raises InvalidArgument if the
+        restriction could be bypassed.
+        """
+        if SOCKET in container.own_labels:  # drop the warning about a substituted socket
             warnings = await self._check_new(container, plans)
         container, excused = await self.excuses.admit(container, plans, is_restored=is_restored)
         return container, [*warnings, *excused]
@@ -58,10 +62,13 @@ class ContainerSockets(ContainerFeature, kw_only=True):
         return [f"label {SOCKET} has no effect: the container doesn't mount /var/run/docker.sock"]
 
     async def acquire(self, container: Container, run: RunSetting) -> RunSetting:
-        """Mount a restricted socket in the place of the full one. Raises InvalidArgument."""
+        """Open a restricted socket, and return `run` with it mounted instead of the full socket.
+
+        Does nothing without the label. Raises InvalidArgument and SystemFailed.
+        """
         if SOCKET not in container.own_labels:
             return run
-        check_labels(container.given_labels, CONTAINER)  # an older version has taken any level
+        check_labels(container.given_labels, CONTAINER)  # older versions accepted any level
         mounted_sockets = await self.workers.run(self._check, container, run.mounts, ())
         await self.excuses.check_start(container, run.mounts)
         try:
@@ -77,6 +84,7 @@ class ContainerSockets(ContainerFeature, kw_only=True):
         return replace(run, mounts=mounts)
 
     def release(self, container: Container) -> None:
+        """Close the container's restricted socket, if it has one."""
         if container.mounts and SOCKET in container.own_labels:
             self.listeners.close(container.id)
 
@@ -102,7 +110,10 @@ class ContainerSockets(ContainerFeature, kw_only=True):
         return self.listeners.open(container.id, access, uid=ids.root[0] if ids else 0)
 
     def reopen(self) -> None:
-        """Listen for the containers that ran under the last daemon. Call before their restore."""
+        """Reopen the sockets of containers that ran under the previous daemon.
+
+        Logs errors. Call before those containers are restored.
+        """
         for container in self.registry.list_all():
             if container.state.pid and container.mounts and SOCKET in container.own_labels:
                 try:
@@ -120,7 +131,7 @@ class ContainerSockets(ContainerFeature, kw_only=True):
                         await self.workers.run(self._remount, container, point)
 
     def _may_be_socket(self, container: Container, point: MountPoint) -> bool:
-        """Judge by names alone: other mounts may be on a disk that doesn't answer."""
+        """Guess from the path alone, because other mounts may be on an unresponsive disk."""
         folder, _, name = point.source.rpartition("/")
         return point.type == "bind" and (
             name in {"docker.sock", *(path.name for path in self.listeners.full)}
@@ -129,7 +140,10 @@ class ContainerSockets(ContainerFeature, kw_only=True):
         )
 
     def _remount(self, container: Container, point: MountPoint) -> None:
-        """Mount the current socket at `point`, if that is a mount of one of ours. Blocks."""
+        """Mount the current socket at `point`, if it is a mount of an engine socket.
+
+        Logs errors. Blocks.
+        """
         source = Path(point.source)
         full = self.listeners.full
         if SOCKET in container.own_labels:

@@ -1,7 +1,8 @@
 """Reject new containers that can bypass their restricted socket, and exempt existing ones.
 
-    is_socket_checked    the container had no bypass when it was made, and may never get one
-    otherwise            an earlier version made it, or it is exempt: its bypasses are open problems
+    is_socket_checked    the container had no bypass when it was created, and may never get one
+    otherwise            an earlier version created it, or it is exempt: its bypasses are open
+    problems
 
 An exemption passes to a container's successor, but only for the kinds of bypasses that the
 container had. Restored containers keep theirs. Tasks and runs of jobs do too: their service or job
@@ -40,7 +41,7 @@ from sampan.wire.containers import ContainerConfig, CreateRequest, HostSettings
 from sampan.wire.recorder.commands import join_command
 
 _FILES_LABEL = f"{COMPOSE}project.config_files"
-_FILES_S = 3.0  # they may be on a disk that doesn't answer
+_FILES_S = 3.0  # the files may be on an unresponsive disk
 
 # Given Compose files and a service, returns the key under which the label is misplaced, or "".
 ReadMisplaced = Callable[[Sequence[str], str], str]
@@ -49,21 +50,25 @@ ReadMisplaced = Callable[[Sequence[str], str], str]
 class SocketExcuses(ContainerVerb, kw_only=True):
     full: tuple[Path, ...]
     read_misplaced: ReadMisplaced
-    # The bypasses of unchecked containers, by short id. They outlast a removal, since an updater
-    # removes a container before it creates the copy.
+    # The bypasses of unchecked containers, by short id. They are retained after a removal, since an
+    # updater removes a container before it creates the copy.
     _known: dict[str, list[SocketGap]] = field(default_factory=dict)
     _hostnames: dict[str, list[SocketGap]] = field(default_factory=dict)
 
     async def admit(
         self, container: Container, plans: Sequence[MountPlan], *, is_restored: bool
     ) -> tuple[Container, list[str]]:
-        """Return a new container's record, and a warning for each bypass. Raises GapRefused."""
+        """Return a new container's record, and a warning for each exempt bypass.
+
+        Marks a container without bypasses as checked. Raises GapRefused for a bypass that is not
+        exempt.
+        """
         bypasses = await self._find_own(container, plans)
         try:
             bypasses += await self._find_in_files(container, plans)
         except TimeoutError:
             if not bypasses:
-                return container, []  # it stays unchecked, so `survey` looks again
+                return container, []  # it remains unchecked, so `scan_unchecked` retries
         if not bypasses:
             return replace(container, is_socket_checked=True), []
         if not (is_restored or container.kind in {TASK, JOB_RUN}):
@@ -83,7 +88,10 @@ class SocketExcuses(ContainerVerb, kw_only=True):
             raise GapRefused(bypasses[0])
 
     async def check_start(self, container: Container, points: Sequence[MountPoint]) -> None:
-        """Raise GapRefused if a mount of a checked container leads to /proc by now."""
+        """Raise GapRefused if a mount of a checked container now leads to /proc.
+
+        For an unchecked container, only records the bypass.
+        """
         source = await self.workers.run(bypasses.find_proc_mount, list(map(MountPlan, points)))
         if not source:
             return
@@ -99,14 +107,17 @@ class SocketExcuses(ContainerVerb, kw_only=True):
         for container in self.registry.list():
             if not container.is_socket_checked and short(container.id) not in self._known:
                 plans = list(map(MountPlan, container.mounts))
-                with suppress(TimeoutError):  # the next survey tries again
+                with suppress(TimeoutError):  # the next scan tries again
                     bypasses = await self._find_own(container, plans)
                     self._remember(
                         container, bypasses + await self._find_in_files(container, plans)
                     )
 
     async def list_findings(self) -> list[ProblemFinding]:
-        """Return a problem for each service with a bypass. Of tasks and runs, the newest counts."""
+        """Return a problem for each service with a bypass.
+
+        For tasks and job runs, only the newest container counts.
+        """
         await self.survey()
         by_service: dict[str, ProblemFinding] = {}
         for container in sorted(self.registry.list(), key=lambda known: known.created_ns):

@@ -2,7 +2,7 @@
 
     <data-root>/sockets.json    name, level and group of each; backups save this file
 
-The file is the commit point of both verbs: the next daemon opens exactly the sockets in it.
+The file is the commit point of `create` and `rm`: the next daemon opens exactly the sockets in it.
 """
 
 import asyncio
@@ -31,7 +31,7 @@ _NAME = r"[a-zA-Z0-9][a-zA-Z0-9_.-]{0,39}"
 
 
 class HostSocket(Struct, frozen=True, omit_defaults=True):
-    """`Group` may use the socket; by default, that of the ordinary one. `Path` isn't stored."""
+    """`Group` may use the socket; by default, the main socket's group. `Path` isn't stored."""
 
     Name: str
     Level: str
@@ -48,7 +48,10 @@ class HostSockets:
         self._changing = asyncio.Lock()
 
     async def load(self) -> None:
-        """Open the stored sockets that aren't open yet: at a start, and after a restore."""
+        """Open the stored sockets that aren't open yet: at startup, and after a restore.
+
+        Logs and skips a socket that can't be opened.
+        """
         async with self._changing:
             for wanted in await self._workers.run(self._read):
                 if wanted.Name not in self._known:
@@ -64,7 +67,7 @@ class HostSockets:
             return msgspec.json.decode(self._file.read_bytes(), type=list[HostSocket])
         except FileNotFoundError:
             return []
-        except msgspec.DecodeError as error:  # no reason to keep all containers down
+        except msgspec.DecodeError as error:  # must not prevent the engine from starting
             log.warning(fields("socket.file_damaged", file=self._file, reason=error))
             return []
 
@@ -126,7 +129,7 @@ def _check_passage(exec_root: Path, group: str) -> None:
     for folder in (exec_root, *exec_root.parents):
         facts = folder.stat()
         needed = stat.S_IXGRP if facts.st_gid == gid else stat.S_IXOTH
-        if facts.st_mode & needed or facts.st_uid != 0:  # its owner may be a member
+        if facts.st_mode & needed or facts.st_uid != 0:  # its owner may be in the group
             continue
         if "system.posix_acl_access" not in os.listxattr(folder):
             raise InvalidArgument(

@@ -3,7 +3,7 @@
     <exec-root>/sockets/<container id>    while that container runs
     <exec-root>/sockets/<name>.sock       for a host process
 
-Each daemon binds them again. Clients wait in the backlog until the API answers.
+Each daemon binds them again. Clients wait in the backlog until the API is served.
 """
 
 import asyncio
@@ -29,12 +29,12 @@ class SocketAccess(Struct, frozen=True):
     level: str
 
 
-# Answers the socket's clients until it is cancelled, and then disconnects them.
+# Serves the socket's clients until it is cancelled, and then disconnects them.
 Serve = Callable[[socket.socket, SocketAccess], Awaitable[None]]
 
 
 class SocketListeners:
-    """The open restricted sockets, by file name. `full` has the engine's ordinary sockets."""
+    """The open restricted sockets, by file name. `full` has the unrestricted sockets."""
 
     def __init__(self, *, exec_root: Path, full: tuple[Path, ...], background: Background) -> None:
         self.folder = exec_root / "sockets"
@@ -44,13 +44,13 @@ class SocketListeners:
         self._serve: asyncio.Future[Serve] = asyncio.get_running_loop().create_future()
 
     def begin(self, serve: Serve) -> None:
-        """Start to answer on all sockets, later ones too."""
+        """Start serving all sockets, including those opened later."""
         self._serve.set_result(serve)
 
     def open(self, name: str, access: SocketAccess, *, uid: int = 0, gid: int = -1) -> Path:
         """Listen at `name` in place of any earlier socket, and return its path. Raises OSError.
 
-        Without a `gid` it gets the group and mode of the ordinary socket.
+        Without a `gid` it gets the group and mode of the engine's main socket.
         """
         mode = _FOR_GROUP
         if gid < 0 and self.full:
@@ -84,7 +84,7 @@ class SocketListeners:
             task.cancel()
         try:
             (self.folder / name).unlink(missing_ok=True)
-        except IsADirectoryError:  # made by `-v` while the socket was missing
+        except IsADirectoryError:  # created by `-v` while the socket was missing
             (self.folder / name).rmdir()
 
 

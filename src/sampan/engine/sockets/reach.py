@@ -16,7 +16,7 @@ from sampan.lib.labels import SOCKET
 from sampan.linux.mounts import list_mounts_below
 from sampan.wire.containers import HostSettings
 
-# Each opens the host's files without a mount: by the kernel, the disk, or a file's handle.
+# Each gives access to host files without a mount: through the kernel, a disk or a file handle.
 _CAPABILITIES = ("ALL", "SYS_ADMIN", "SYS_MODULE", "SYS_RAWIO", "DAC_READ_SEARCH")
 
 
@@ -34,7 +34,7 @@ def check_reach(
 ) -> None:
     """Raise FullSocketInReach if the settings or the mounts' `sources` lead to a socket. Blocks.
 
-    The exec root counts as a whole: it has the sockets of backups, monitors and other containers.
+    The whole exec root is protected: it has the sockets of backups, monitors and other containers.
     """
     added = {name.upper().removeprefix("CAP_") for name in host.CapAdd or ()}
     if host.Privileged:
@@ -60,7 +60,7 @@ def find_open_mount(sources: Iterable[str], sockets: Sequence[Path], exec_root: 
 
 
 def select_sockets(points: Sequence[MountPoint], sockets: Sequence[Path]) -> list[MountPoint]:
-    """Return the binds of these sockets, and those where ours stands in for dockerd's. Blocks."""
+    """Return the binds of these sockets, and those where Sampan's replaces dockerd's. Blocks."""
     paths = {os.path.realpath(path) for path in sockets}
     return [
         point
@@ -73,7 +73,7 @@ def _identify(paths: Iterable[Path]) -> set[tuple[int, int]]:
     """Return device and inode of the paths that exist."""
     identities = set()
     for path in paths:
-        with suppress(OSError):  # what root can't look at, no container can
+        with suppress(OSError):  # no container can access what root can't
             facts = path.stat()
             identities.add((facts.st_dev, facts.st_ino))
     return identities

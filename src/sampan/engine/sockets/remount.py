@@ -1,6 +1,6 @@
 """Give a running container a socket that the daemon has bound again.
 
-A mounted socket is an inode, and nobody can listen on that inode again once its daemon has ended.
+A mounted socket is an inode, and nobody can listen on that inode again once its daemon has exited.
 So the next daemon replaces the mount inside the container. That needs no process that outlives the
 daemon, and works for containers that an older version started.
 """
@@ -28,17 +28,17 @@ def remount_socket(pid: int, source: Path, destination: str, *, rw: bool) -> Non
 def _replace(tree: int, destination: str) -> None:
     """Replace a dead socket's mount.
 
-    The container may change its symlinks meanwhile, so the directory is held, and no symlink is
-    followed from there.
+    The container may change its symlinks meanwhile, so the directory is opened first, and no
+    symlink is followed from there.
     """
     target = PurePosixPath(resolve_beneath(Path("/"), destination))
     folder = open_beneath(Path("/"), str(target.parent), os.O_PATH | os.O_DIRECTORY)
     try:
-        os.fchdir(folder)  # of this thread alone
+        os.fchdir(folder)  # affects only this thread
         target_stat = os.lstat(target.name)
         if stat.S_ISSOCK(target_stat.st_mode) and not target_stat.st_nlink:
             libc.umount2(target.name, libc.MNT_DETACH | libc.UMOUNT_NOFOLLOW)
-        elif not stat.S_ISREG(target_stat.st_mode):  # the runtime's empty mount point
+        elif not stat.S_ISREG(target_stat.st_mode):  # a regular file is the runtime's mount point
             return
         libc.move_mount(tree, "", folder, target.name, libc.MOVE_MOUNT_F_EMPTY_PATH)
     finally:

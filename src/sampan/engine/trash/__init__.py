@@ -1,1 +1,1 @@
-"""The trash: removed containers, volumes and networks, and bringing them back."""
+"""The trash: removed containers, volumes and networks, and their restoration."""

@@ -51,7 +51,7 @@ class TrashKeeper(ContainerVerb, kw_only=True):
 
 
 def _is_abandoned(container: Container) -> bool:
-    """Return whether Compose made the container as a replacement, and never used it."""
+    """Return whether Compose created the container as a replacement, and never used it."""
     is_replacement = f"{COMPOSE}replace" in container.own_labels
     has_interim_name = bool(INTERIM_NAME.match(container.name))
     return is_replacement and has_interim_name and not container.state.started_ns

@@ -2,8 +2,8 @@
 
     stop their users -> containers into the trash -> rename volumes -> (restore) -> start again
 
-Nothing is deleted. Each step has its own commit point, so asking again finishes what a crash
-interrupted; the stopped containers then stay stopped.
+Nothing is deleted. Each step has its own commit point, so repeating the request finishes what a
+crash interrupted; the stopped containers then remain stopped.
 """
 
 from collections.abc import AsyncIterator, Sequence
@@ -32,9 +32,11 @@ class Namesakes(ContainerVerb, kw_only=True):
     async def moving_aside(
         self, entries: Sequence[TrashEntry], notes: list[str]
     ) -> AsyncIterator[None]:
-        """Free the entries' names for the block; afterwards start what ran under those names.
+        """Free the entries' names for the block; afterwards restart the stopped containers.
 
-        Adds to `notes` where things went. Raises Conflict, also if a start fails.
+        Stops the affected containers, moves conflicting containers to the trash, and renames
+        conflicting volumes. Appends their new locations to `warnings`. Raises Conflict if a
+        container can't be stopped or restarted.
         """
         volumes = [entry.name for entry in entries if entry.kind == VOLUME]
         leaving = [
@@ -70,7 +72,7 @@ class Namesakes(ContainerVerb, kw_only=True):
             raise Conflict("\n".join(["everything was restored, but:", *failures, *notes]))
 
     def _list_running(self, volumes: list[str], leaving: list[Container]) -> list[Container]:
-        """Return the running containers that have one of the names, or name one of the volumes.
+        """Return the running containers that conflict by name or use one of the volumes.
 
         Raises Conflict if one of them can't be stopped and started again.
         """
@@ -96,6 +98,7 @@ class Namesakes(ContainerVerb, kw_only=True):
         return new
 
     async def _start(self, name: str, failures: list[str]) -> None:
+        """Start a container by name; append an error to `failures` instead of raising it."""
         try:
             with suppress(NotModified):
                 await self.remover.stopper.starter.start(f"/{name}")

@@ -16,7 +16,7 @@ from sampan.lib.units import NANOS, parse_size_bytes
 CONTAINER = "container"
 VOLUME = "volume"
 NETWORK = "network"
-MOST_OF_A_KIND = 1000  # each entry costs the daemon's start a little
+MOST_OF_A_KIND = 1000  # each entry slows the daemon's startup slightly
 REPLACED = "replaced"  # the client of objects displaced by a restore; `undo` skips them
 
 _LOCAL_GAP_NS = 120 * NANOS  # `compose down` waits for containers between its removals
@@ -75,7 +75,7 @@ def parse_limits(setting: Mapping[str, str]) -> TrashLimits:
 
 @contextmanager
 def removing_for(client: str) -> Iterator[None]:
-    """Send the block's removals to the trash, as that client's. All others are final."""
+    """Send the block's removals to the trash, attributed to `client`. Other removals are final."""
     token = _client.set(client)
     try:
         yield

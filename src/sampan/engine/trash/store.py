@@ -1,16 +1,16 @@
 """The content of the trash.
 
     documents of kind "trash"      an entry, and the record of the removed object
-    containers/<id>, its snapshot  stay where they are
+    containers/<id>, its snapshot  remain in place
     volumes/.trash/<entry id>      a volume's directory, with its snapshots
     a container's pruned image     see store/pruned_images.py and sweeper.py
 
 An entry is written before its object's removal is committed, and deleted after its restoration is.
-So the object's own record decides: after a crash `settle` drops the entries of objects that exist.
+So the object's own record decides: after a crash `recover` drops the entries of objects that exist.
 An entry is deleted before its files; files without an entry are deleted at start.
 
-Methods block unless they say otherwise, and may be called from any thread. Whoever restores or
-deletes an entry takes it first (`taking`), so that nobody else does.
+Methods block unless they say otherwise, and may be called from any thread. A caller that restores
+or deletes an entry reserves it first (`reserving`), to exclude other callers.
 """
 
 import asyncio
@@ -47,7 +47,7 @@ log = logging.getLogger(__name__)
 
 _AT_ONCE = 16  # entries in one commit: it must fit into the log's reserve (lib/sqlitespare.py)
 _LEAST_STEP_NS = 10 * NANOS
-_SPARE_INODES = 50  # 1/50 of the inodes must stay free
+_SPARE_INODES = 50  # 1/50 of the inodes must remain free
 
 
 class _Document(msgspec.Struct, frozen=True):
@@ -66,10 +66,10 @@ class Trash(Collaborator, kw_only=True):
     documents: Documents
     snapshots: Snapshotter
     homes: Path
-    folder: Path  # of the volumes
+    folder: Path  # holds the removed volumes
     limits: TrashLimits
     workers: Workers
-    grown: asyncio.Event = field(default_factory=asyncio.Event)  # for the sweeper, who clears it
+    grown: asyncio.Event = field(default_factory=asyncio.Event)  # cleared by the sweeper
     # by entry, the sizes of the parts that only its pruned images use; the sweeper replaces it
     image_parts: Mapping[str, Mapping[str, int]] = field(default_factory=dict)
     _booted_ns: int = 0  # boot time, on the wall clock that the entries use
@@ -81,7 +81,11 @@ class Trash(Collaborator, kw_only=True):
     _arriving: dict[str, TrashEntry] = field(default_factory=dict)
 
     def settle(self, containers: Container[str], volumes: VolumeStore) -> None:
-        """Load the entries, and finish or undo what a crash interrupted. At start."""
+        """Load the entries, and finish or undo what a crash interrupted. Call at startup.
+
+        Moves back the directory of a volume whose removal was not committed. Drops the entries of
+        existing containers and those without files. Deletes volume directories that have no entry.
+        """
         entries = [
             msgspec.json.decode(document, type=_Document).entry
             for _, document in self.documents.all()
@@ -132,7 +136,7 @@ class Trash(Collaborator, kw_only=True):
     # --- queries: from memory ---------------------------------------------------------------------
 
     def list_entries(self) -> list[TrashEntry]:
-        """Return the entries that nobody has taken, oldest first."""
+        """Return the entries that aren't reserved, oldest first."""
         with self._lock:
             entries = [entry for key, entry in self._entries.items() if key not in self._taken]
         return sorted(entries, key=attrgetter("removed_ns"))
@@ -141,12 +145,12 @@ class Trash(Collaborator, kw_only=True):
         return self._entries.get(identifier)
 
     def claimed(self) -> set[str]:
-        """Return the ids of all entries, also of arriving ones: their snapshots must stay."""
+        """Return the IDs of all entries, including incoming ones, whose snapshots must remain."""
         with self._lock:
             return {*self._arriving, *self._entries}
 
     def list_images(self) -> set[str]:
-        """Return the images of all entries, also of arriving and taken ones."""
+        """Return the images of all entries, including incoming and reserved ones."""
         with self._lock:
             entries = [*self._arriving.values(), *self._entries.values()]
         return {image for entry in entries for image in entry.images}
@@ -159,9 +163,10 @@ class Trash(Collaborator, kw_only=True):
 
     @asynccontextmanager
     async def receiving(self, records: Mapping[TrashEntry, bytes]) -> AsyncIterator[set[str]]:
-        """Keep the objects that the block removes; yield their ids, or none if there is no room.
+        """Put the objects that the block removes into the trash, and yield the set of their IDs.
 
-        The block discards the ids of objects that it didn't remove after all.
+        The set is empty if the trash is disabled or the disk is full. The block must discard the
+        IDs of objects that it didn't remove. If the block raises, the entries are withdrawn.
         """
         kept: set[str] = set()
         if not (records and self.limits.keep_ns and await self.workers.run(self._put, records)):
@@ -172,13 +177,13 @@ class Trash(Collaborator, kw_only=True):
             self._arriving.update((entry.id, entry) for entry in records)
         try:
             yield kept
-        except Exception:  # a cancellation leaves the outcome to `settle`
+        except Exception:  # a cancellation leaves the outcome to `recover`
             await self._conclude(list(records), set())
             raise
         await self._conclude(list(records), kept)
 
     async def _conclude(self, entries: Sequence[TrashEntry], kept: set[str]) -> None:
-        """Publish the `kept` entries, withdraw the others, and wake the sweeper."""
+        """Publish the `retained` entries, withdraw the others, and wake the sweeper."""
         with self._lock:
             self._entries.update((entry.id, entry) for entry in entries if entry.id in kept)
             for entry in entries:
@@ -203,7 +208,7 @@ class Trash(Collaborator, kw_only=True):
         return False
 
     def _withdraw(self, entries: Sequence[TrashEntry]) -> None:
-        """Delete announced entries, except for a volume that couldn't be put back: see `settle`."""
+        """Delete incoming entries, except for a volume that wasn't moved back: see `recover`."""
         unmoved = [entry.id for entry in entries if not os.path.lexists(self.locate(entry))]
         self.documents.remove_many(unmoved)
 
@@ -230,7 +235,7 @@ class Trash(Collaborator, kw_only=True):
 
     def forget(self, entries: Sequence[TrashEntry]) -> None:
         """Delete entries, but not their files."""
-        with self._lock:  # first: whatever fails, nobody may delete a restored object's files
+        with self._lock:  # first, so that no failure lets a restored object's files be deleted
             for entry in entries:
                 self._entries.pop(entry.id, None)
                 self._sizes.pop(entry.id, None)
@@ -238,7 +243,10 @@ class Trash(Collaborator, kw_only=True):
             self.documents.remove_many(entry.id for entry in entries)
 
     def delete(self, entries: Sequence[TrashEntry], why: str) -> None:
-        """Permanently delete entries and their files; skip reserved entries."""
+        """Permanently delete entries and their files; skip reserved entries.
+
+        An error in deleting files is only logged.
+        """
         for first in range(0, len(entries), _AT_ONCE):
             with self.taking(entries[first : first + _AT_ONCE]) as mine:
                 self.forget(mine)
@@ -297,7 +305,7 @@ class Trash(Collaborator, kw_only=True):
         return sum({p: n for parts in self.image_parts.values() for p, n in parts.items()}.values())
 
     def summarise(self) -> str:
-        """Describe the trash in one line, as far as it is measured: this is for `info`."""
+        """Describe the trash in one line, from the sizes measured so far, for `info`."""
         sizes = self.list_measured()
         count = len(self._entries)
         used = human_size(sum(sizes.values()) + self.count_image_bytes())
@@ -310,7 +318,10 @@ class Trash(Collaborator, kw_only=True):
         return self.limits.compute_max_bytes(disk.f_blocks * disk.f_frsize)
 
     def measure_room_bytes(self) -> int:
-        """Return the free space beyond the reserve, on the fuller disk of layers and volumes."""
+        """Return the free space beyond the reserve, on the fuller disk of layers and volumes.
+
+        The result may be negative. A disk that is short of inodes counts as 0.
+        """
         rooms = []
         for disk in map(os.statvfs, (self.snapshots.root, self.folder.parent)):
             reserve_bytes = rules.compute_reserve_bytes(disk.f_blocks * disk.f_frsize)
@@ -331,7 +342,7 @@ class Removable(Protocol):
 def plan_entry(
     kind: str, identifier: str, removed: Removable, labels: Mapping[str, str], **more: Any
 ) -> TrashEntry | None:
-    """Return the entry for an object that is removed now; None if its own `labels` forbid it."""
+    """Return the entry for an object that is being removed; None if the removal is final."""
     if not (client := rules.find_client(labels)):
         return None
     return TrashEntry(

@@ -1,11 +1,11 @@
 """Keep the trash within its limits, and evict entries when disk space runs low.
 
-The kernel doesn't tell when a container is about to fill the disk. So the free space is polled
-while the trash holds anything: the more often, the less there is. One large allocation outruns
-that, so the engine also looks before it begins what needs room (`ensure_room`).
+The kernel gives no notice when a container is about to fill the disk. So the free space is polled
+while the trash is not empty: the less space, the more often. One large allocation outruns the
+polling, so the engine also checks before it begins work that needs space (`ensure_free_space`).
 
-The image of a container in the trash is a user's image until a prune removes it. From then on it is
-the trash's: it is restored with any of its containers, and deleted with the last.
+The image of a container in the trash belongs to the user until a prune removes it. After that it
+belongs to the trash: it is restored with any of its containers, and deleted with the last one.
 """
 
 import asyncio
@@ -33,7 +33,7 @@ from sampan.store.trees.members import NoSpace, is_full
 
 log = logging.getLogger(__name__)
 
-_FASTEST_BYTES_PER_S = 2 << 30  # that a disk is expected to fill at
+_FASTEST_BYTES_PER_S = 2 << 30  # the fastest rate at which a disk is expected to fill
 _SHORTEST_PAUSE_S = 0.1
 _LONGEST_PAUSE_S = 30.0
 _CALM_S = 2.0  # between a removal and measuring it
@@ -42,7 +42,7 @@ _CALM_S = 2.0  # between a removal and measuring it
 class TrashSweeper(StoreUser, kw_only=True):
     trash: Trash
     garbage: GarbageCollector
-    _images_lock: threading.Lock = field(default_factory=threading.Lock)  # of the pruned ones
+    _images_lock: threading.Lock = field(default_factory=threading.Lock)  # guards the pruned images
     _changed: asyncio.Event = field(default_factory=asyncio.Event)
     _looking: asyncio.Lock = field(default_factory=asyncio.Lock)
     _looked_s: float = 0.0
@@ -97,7 +97,7 @@ class TrashSweeper(StoreUser, kw_only=True):
                     await self._changed.wait()
 
     async def ensure_room(self) -> None:
-        """Delete entries if the disk is full, unless it had room a moment ago."""
+        """Delete entries if the disk is full, unless a very recent check found space."""
         is_known = time.monotonic() - self._looked_s < _SHORTEST_PAUSE_S
         if not is_known and (self.trash.claimed() or self._looking.locked()):
             await self._look()
@@ -127,9 +127,10 @@ class TrashSweeper(StoreUser, kw_only=True):
             return room_bytes
 
     def make_room(self) -> int:
-        """Delete entries until the disk has room; return the room.
+        """Delete entries until the disk has free space beyond the reserve; return those bytes.
 
         Oversized entries and those with a pruned image go first, then the others; oldest first.
+        Blocks.
         """
         self.trash.follow_clock()
         if (room_bytes := self.trash.measure_room_bytes()) > 0:
@@ -146,7 +147,10 @@ class TrashSweeper(StoreUser, kw_only=True):
     # --- images: all of this blocks ---------------------------------------------------------------
 
     def keep_needed(self, images: Sequence[Digest]) -> None:
-        """Copy those of the images that containers in the trash need, before a prune."""
+        """Before a prune, retain the images that containers in the trash need.
+
+        Does nothing if the disk is full.
+        """
         with self._images_lock, suppress(NoSpace):
             needed = self.trash.list_images()
             others = self.images.tops.others() if needed else {}
@@ -155,7 +159,7 @@ class TrashSweeper(StoreUser, kw_only=True):
                     self.images.pruned.keep(image, others.get(image, ()))
 
     def restore_images(self, entry: TrashEntry) -> None:
-        """Bring back the images of a container that a prune has removed."""
+        """Restore the pruned images that a container in the trash needs."""
         with self._images_lock, self.leases.hold() as lease:
             for key, pruned in self.images.pruned.read_all().items():
                 if not pruned.identifiers.isdisjoint(entry.images):
@@ -166,7 +170,7 @@ class TrashSweeper(StoreUser, kw_only=True):
                     self.images.pruned.forget([key])
 
     def review_images(self) -> None:
-        """Delete the pruned images that no entry needs, and measure the others."""
+        """Delete the pruned images that no entry needs, and update `trash.image_parts`."""
         with self._images_lock:
             pruned = self.images.pruned.read_all()
             needed = self.trash.list_images()
@@ -190,7 +194,7 @@ class TrashSweeper(StoreUser, kw_only=True):
         }
 
     def collect(self, deleted: Sequence[str] | None) -> None:
-        """Delete the containers whose image is gone, then free space: see `remove.Garbage`."""
+        """Delete the entries whose image is gone, then collect garbage (see images/remove.py)."""
         with self._images_lock:
             self.images.pruned.forget(deleted or ())
             needed = self.trash.list_images()
@@ -204,7 +208,7 @@ class TrashSweeper(StoreUser, kw_only=True):
         lost = [entry for entry in self.trash.list_entries() if not gone.isdisjoint(entry.images)]
         self.delete(lost, "image removed")
         self.garbage.collect(only_released=deleted is not None)
-        if deleted is None:  # a script looks at the disk next
+        if deleted is None:  # after a prune, a script may check the disk at once
             self.delete_surplus()
             self.make_room()
         elif self.trash.image_parts:  # they may have shared layers with the deleted images

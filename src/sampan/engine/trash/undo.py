@@ -1,8 +1,8 @@
 """The use cases of `undo` and `trash`: list, restore, empty.
 
-Networks come back first, then volumes, then containers; each has its own commit point, so a
-restoration that was interrupted is finished by asking again. All names are checked beforehand.
-A container comes back stopped, and brings along the image, volumes and networks that it lacks.
+Networks are restored first, then volumes, then containers. Each object has its own commit point, so
+repeating the request finishes an interrupted restoration. All names are checked beforehand. A
+container is restored in the stopped state, together with its missing image, volumes and networks.
 """
 
 import asyncio
@@ -54,15 +54,16 @@ class TrashVerbs(ContainerVerb, kw_only=True):
     trash: Trash
     volumes: Volumes
     networks: LocalNetworks
-    list_all_networks: Callable[[Filters], Awaitable[Sequence[NetworkView]]]  # a swarm's, too
+    # Includes swarm networks.
+    list_all_networks: Callable[[Filters], Awaitable[Sequence[NetworkView]]]
     namesakes: Namesakes
     sweeper: TrashSweeper
-    scrub: Callable[[], bool]  # the database; blocks
+    scrub: Callable[[], bool]  # scrubs deleted records from the database; blocks
     list_unscheduled: Callable[[], list[str]]  # the projects whose jobs were removed; blocks
     _restoring: asyncio.Lock = field(default_factory=asyncio.Lock)
 
     async def settle(self) -> None:
-        """Drop the entries of networks that exist, as a crash leaves them. At start."""
+        """Drop the entries of networks that still exist after a crash. Call at startup."""
         present = {
             network.name: _describe_use(network) for network in await self.networks.service.list()
         }
@@ -75,7 +76,7 @@ class TrashVerbs(ContainerVerb, kw_only=True):
         await self.workers.run(self.trash.forget, stale)
 
     async def describe(self) -> TrashReport:
-        """Return the entries with their sizes, newest first."""
+        """Return the entries with their sizes, newest first; also delete unneeded pruned images."""
         return await self.workers.run(self._describe, self.trash.list_entries()[::-1])
 
     def _describe(self, entries: Sequence[TrashEntry]) -> TrashReport:
@@ -93,7 +94,11 @@ class TrashVerbs(ContainerVerb, kw_only=True):
         )
 
     async def empty(self, texts: Sequence[str]) -> TrashReport:
-        """Delete the named entries permanently, or all. Raises NotFound."""
+        """Permanently delete the named entries, or all entries, and scrub the database.
+
+        Warns in the report if scrubbing fails. Raises NotFound, or InvalidArgument for an ambiguous
+        name.
+        """
         entries = [self._get(text) for text in texts] or self.trash.list_entries()
         report = await self.workers.run(self._describe, entries)
         await self.workers.run(self.sweeper.delete, entries, "emptied")
@@ -148,7 +153,7 @@ class TrashVerbs(ContainerVerb, kw_only=True):
     def _get(self, text: str) -> TrashEntry:
         """Return the newest entry with this name, or the entry with this ID prefix.
 
-        Raises NotFound, or InvalidArgument if the text is ambiguous.
+        Raises NotFound, or InvalidArgument if the reference is ambiguous.
         """
         entries = self.trash.list_entries()
         matches = list({entry.kind: entry for entry in entries if entry.name == text}.values())
@@ -164,7 +169,7 @@ class TrashVerbs(ContainerVerb, kw_only=True):
         self, asked: Sequence[TrashEntry], new_name: str, *, replacing: bool
     ) -> TrashReport:
         """Restore entries with their missing volumes and networks. Raises NameTakenAgain."""
-        # Of entries with the same name, keep the newest.
+        # Among entries with the same name, keep the newest.
         asked = list({(entry.kind, entry.name): entry for entry in asked}.values())
         names = {entry.id: new_name or entry.name for entry in asked}
         report = TrashReport(Items=[], Warnings=[])
@@ -172,7 +177,7 @@ class TrashVerbs(ContainerVerb, kw_only=True):
             entries = held.enter_context(self.trash.taking(asked))
             taken = [e for e in entries if await self._find_namesake(e, names[e.id]) is not None]
             if taken and not replacing:
-                first = min(taken, key=lambda entry: entry.kind != VOLUME)  # data matter most
+                first = min(taken, key=lambda entry: entry.kind != VOLUME)  # report a volume first
                 raise NameTakenAgain(first, names[first.id])
             for entry in [entry for entry in entries if entry.kind == CONTAINER]:
                 lacking = await self._list_lacking(entry, entries)
@@ -194,7 +199,7 @@ class TrashVerbs(ContainerVerb, kw_only=True):
         return report
 
     async def _find_namesake(self, entry: TrashEntry, name: str) -> Mapping[str, str] | None:
-        """Return the labels of the object that keeps an entry from having a name, if any."""
+        """Return the labels of the object that holds `name`, or None if the name is free."""
         if entry.kind == CONTAINER:
             if not self.registry.is_taken(check_name(name)):
                 return None
@@ -235,7 +240,7 @@ class TrashVerbs(ContainerVerb, kw_only=True):
         )
 
     async def _restore_entry(self, entry: TrashEntry, name: str) -> list[str]:
-        """Bring one object back and delete its entry; return warnings."""
+        """Restore one object and delete its entry; return warnings."""
         was = await self._read(entry)
         warnings = list[str]()
         if isinstance(was, Container):
@@ -263,7 +268,7 @@ class TrashVerbs(ContainerVerb, kw_only=True):
                         f"volume {volume} of {name} no longer existed, and is now empty"
                     )
             container = await self._adapt(record.set_name(was, name))
-            async with self.registry.lock(was.id):  # its removal has ended, the next one waits
+            async with self.registry.lock(was.id):  # wait for its removal, block the next
                 home = self.paths.home(was.id)
                 await self.workers.run(home.mkdir, exist_ok=True, mode=0o710)
                 with self.registry.reserved(name, was.id):
@@ -273,7 +278,7 @@ class TrashVerbs(ContainerVerb, kw_only=True):
         return warnings
 
     async def _adapt(self, was: Container) -> Container:
-        """Return a removed container's record with today's paths, networks and links."""
+        """Return a removed container's record with current paths, networks and links."""
         networks = dict(was.networks)
         for name, membership in was.networks.items():
             if membership.network_id and (network := await self._find_network(name)):

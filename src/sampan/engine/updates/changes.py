@@ -137,7 +137,7 @@ def is_retried(failed: ProjectChange, later: ProjectChange) -> bool:
     """Return whether a change continues on the data that a failed change left.
 
     That is a prompt attempt at the same version, or any version after a migration. A rollback of
-    the later change's data then goes back to the snapshots of the failed change.
+    the later change's data then reverts to the snapshots of the failed change.
     """
     if failed.DataReturned or later.Command == ROLLBACK:
         return False
@@ -154,7 +154,7 @@ def is_retried(failed: ProjectChange, later: ProjectChange) -> bool:
 
 
 def _seems_retried(failed: ProjectChange, later: ProjectChange) -> bool:
-    """Infer a retry for Docker Compose and released clients, which never send a target."""
+    """Infer a retry for Docker Compose and older clients, which never send a target."""
     tried = [former.Differences for former in later.Replaced]
     tried += [failure.Differences for failure in later.Failed]
     is_same = any(failure.LeftTraces and failure.Differences in tried for failure in failed.Failed)

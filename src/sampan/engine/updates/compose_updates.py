@@ -2,24 +2,24 @@
 
 Compose recreates all changed containers, and only then runs migrations and starts them:
 
-    create OLDID_NAME   makes the hidden successor; its update waits
-    stop, rm the old    each is answered once, in this order, and not done
+    create OLDID_NAME   creates the hidden successor; its update waits
+    stop, rm the old    each is acknowledged once, in this order, but not executed
     rename the new      the same
     list                Compose's list for its starts shows the successor in the old one's place
-    start the new       is the update, and is answered at the switch or with the failure
+    start the new       runs the update, and returns at the switch or with the failure
 
-Only the program that created the successor gets such answers. Every other call is real, and a real
-stop or removal cancels the update. So does Compose's silence. Nothing here is stored: the next
-daemon undoes a successor that hasn't started.
+Only the program that created the successor gets such simulated responses. Every other call is real,
+and a real stop or removal cancels the update. So does the idle timeout. Nothing here is stored:
+the next daemon undoes a successor that hasn't started.
 
-From the rename until its start the successor is *pending*, even after it was dropped: Compose takes
-it for the service's container. So a later `up` sees the old container as outdated, and creates
-again from its own file. A later `start` starts the successor. If the successor was dropped, it is
-created again from the same request, and its previous id, which Compose has listed, becomes an
+From the rename until its start the successor is *pending*, even after it was dropped: Compose
+treats it as the service's container. So a later `up` sees the old container as outdated, and
+creates again from its own file. A later `start` starts the successor. If the successor was dropped,
+it is created again from the same request, and its previous id, which Compose has listed, becomes an
 alias.
 
-In the foreground, Compose attaches to the old container and takes its end for the service's. Then
-the calls that were only answered are done after all, before Compose's next list.
+In the foreground, Compose attaches to the old container and treats its exit as the service's exit.
+In that case the acknowledged calls are executed after all, before Compose's next list.
 """
 
 import asyncio
@@ -47,9 +47,9 @@ from sampan.lib.labels import COMPOSE, UPDATE_SETTING, read_labels
 from sampan.wire.containers import CreateRequest, HostSettings
 from sampan.wire.projects.replacement import AUTO_UPDATE
 
-SILENCE_S = 30.0  # without a call of Compose about the project
-LONGEST_WAIT_S = 1800.0  # backups wait for an update
-COMMAND = "docker compose up"  # in the history
+SILENCE_S = 30.0  # without a Compose call about the project
+LONGEST_WAIT_S = 1800.0  # limited, because backups wait for an update
+COMMAND = "docker compose up"  # the command that the history shows
 _LOOK_S = 0.2
 _REPLICA_LABELS = tuple(COMPOSE + key for key in ("project", "service", "container-number"))
 
@@ -166,7 +166,7 @@ class ComposeUpdates(ContainerVerb, kw_only=True):
         return CreatedContainer(update.new.id, planned.warnings)
 
     def abandon(self, new_id: ContainerId) -> None:
-        """Undo an update whose client has left: its next stop belongs to another command."""
+        """Cancel an update whose client has left, so that the next stop call is executed."""
         if update := self._find_update(new_id, is_new=True):
             update.call_off = "Docker Compose was interrupted"
 
@@ -194,7 +194,7 @@ class ComposeUpdates(ContainerVerb, kw_only=True):
         options = replace(update.options, listener=partial(self._hear_stage, update))
         try:
             await self.replacer.replace(update.old.id, update.request, options)
-        except Exception as error:  # noqa: BLE001 - it is the answer to `create` or `start`
+        except Exception as error:  # noqa: BLE001 - `create` or `start` raises it
             if not update.settled.is_set():
                 update.failure = error
         finally:
@@ -223,7 +223,7 @@ class ComposeUpdates(ContainerVerb, kw_only=True):
                 raise
             if update.is_attached:
                 await self._recreate(update.old, container, update.request, update.options.platform)
-                raise Conflict("Docker Compose runs in the foreground")  # ends the update
+                raise Conflict("Docker Compose runs in the foreground")  # aborts the update
         elif stage == "switched":
             self._settle(update)
 
@@ -270,7 +270,10 @@ class ComposeUpdates(ContainerVerb, kw_only=True):
             update.is_attached = True
 
     async def recreate_attached(self, project: str, agent: str) -> None:
-        """Have the containers to which Compose has attached recreated, and wait for that."""
+        """Recreate the containers to which Compose has attached, and wait for the result.
+
+        Raises an update's failure if its old container still exists.
+        """
         attached = [update for update in self._list_of(project, agent) if update.is_attached]
         for update in attached:
             update.step = ComposeStep.STARTED
@@ -335,7 +338,7 @@ class ComposeUpdates(ContainerVerb, kw_only=True):
     def list_underway(self, project: str) -> list[Container]:
         """Return the containers that a command's update is about to replace, whoever waits for it.
 
-        An `up` whose file matches such a container must not take it for up to date.
+        An `up` whose file matches such a container must not treat it as up to date.
         """
         underway = []
         for half in self.registry.list_halves():
@@ -356,10 +359,11 @@ class ComposeUpdates(ContainerVerb, kw_only=True):
                 update.step = ComposeStep.LISTED
 
     async def start(self, text: str, agent: str) -> bool:
-        """Carry out the update of a successor, and return whether that has started it.
+        """Run a successor's update, and return whether the update started the successor.
 
         Returns False for other containers, and for the successor of a stopped container, which
-        only takes over its name. Raises ReplaceFailed or UpdateCalledOff after an undo.
+        only takes over its name. Raises ReplaceFailed or UpdateCalledOff after an undo, and then
+        also cancels the other updates of the same `up`.
         """
         update = self._find_update(text, is_new=True)
         if update is None or update.agent != agent or update.step < ComposeStep.RENAMED:
@@ -374,7 +378,7 @@ class ComposeUpdates(ContainerVerb, kw_only=True):
         return update.old.state.running
 
     async def _call_off_siblings(self, failed: WaitingUpdate) -> None:
-        """Undo the updates that wait for the same `up`, which ends at its first failure."""
+        """Undo the updates that wait for the same `up`, which exits at its first failure."""
         updates = self._list_of(failed.old.project, failed.agent)
         siblings = [update for update in updates if update.step is ComposeStep.LISTED]
         for sibling in siblings:
@@ -444,5 +448,6 @@ def _list_shared(host: HostSettings) -> set[str]:
 
 
 def _list_written(container: Container) -> set[str]:
+    """Return the volume names and bind sources that the container can write, except sockets."""
     places = {point.name or point.source for point in container.mounts if point.rw}
     return {place for place in places if place and not place.endswith(".sock")}

@@ -72,7 +72,7 @@ class UpdateData(ContainerVerb, kw_only=True):
     ) -> dict[DataPlace, str]:
         """Map a container's writable data to the reason why it gets no snapshot, or to "".
 
-        `own` are the ids of the update's two containers.
+        `own_ids` are the IDs of the update's two containers.
         """
         places = await self.claims.users.list_written([container])
         if setting == "false":
@@ -115,7 +115,7 @@ class UpdateData(ContainerVerb, kw_only=True):
     async def save_own(self, new: Container, stopped: Stillness, progress: Progress) -> None:
         """Take the snapshots of a stop-first update; entering `stopped` stops the old container.
 
-        A copy that fails is left out, unless the settings ask for it: then Conflict is raised.
+        A failed copy is logged and skipped, but raises Conflict with `snapshot: true`.
         """
         setting = read_policy(new.own_labels).snapshot
         reasons = await self.plan(new, setting, own=(new.id, new.part.other))
@@ -155,7 +155,7 @@ class UpdateData(ContainerVerb, kw_only=True):
         *,
         is_needed: bool,
     ) -> None:
-        """Pre-copy the data, finish the copies inside `still`, and store them as snapshots.
+        """Pre-copy the data, finish the copies inside `quiesced`, and store them as snapshots.
 
         A failed copy raises Conflict if `is_needed`; otherwise it is logged and skipped.
         """
@@ -185,7 +185,7 @@ class UpdateData(ContainerVerb, kw_only=True):
                 await self.workers.run(remove_folder, draft)
 
     async def expire(self, spared: Collection[str]) -> None:
-        """Delete expired snapshots except those named in `spared`. Errors are only logged."""
+        """Delete expired snapshots except those named in `retained`. Errors are only logged."""
         try:
             await self.workers.run(expire_snapshots, self.store, spared)
         except (OSError, NotFound) as error:

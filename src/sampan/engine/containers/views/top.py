@@ -1,7 +1,7 @@
-"""`docker top`: the host's `ps`, cut down to the processes of one container.
+"""`docker top`: the host's `ps`, filtered to the processes of one container.
 
-`ps` runs on the host with the client's arguments (default `-ef`), because the container may have
-none; its rows are kept when their PID column names a process of the container's cgroup.
+`ps` runs on the host with the client's arguments (default `-ef`), because the container may not
+have `ps`. Rows are kept when their PID column names a process of the container's cgroup.
 """
 
 import subprocess
@@ -49,7 +49,7 @@ def list_processes(arguments: str, pids: Collection[int]) -> ProcessTable:
 
 
 def list_namespace_members(first: int) -> list[int]:
-    """Return the processes in the mount namespace of `first`, for an engine without cgroups."""
+    """Return the PIDs in the mount namespace of `init_pid`, for an engine without cgroups."""
     pids = []
     for entry in Path("/proc").iterdir():
         with suppress(OSError):
@@ -65,7 +65,10 @@ def _run_ps(*words: str) -> subprocess.CompletedProcess[str]:
 
 
 def select_rows(output: str, pids: Collection[int]) -> ProcessTable:
-    """Parse the output of `ps`, keeping the rows of `pids`; the last column keeps its blanks."""
+    """Parse the output of `ps` and keep the rows of `pids`.
+
+    The last column keeps its spaces. Raises InvalidArgument if there is no PID column.
+    """
     lines = output.splitlines()
     titles = tuple(lines[0].split()) if lines else ()
     if "PID" not in titles:
@@ -83,7 +86,10 @@ class Top(ContainerVerb, kw_only=True):
     layout: CgroupLayout
 
     async def top(self, text: str, arguments: str) -> ProcessTable:
-        """List a container's processes with the host's `ps`. Raises Conflict, InvalidArgument."""
+        """List a container's processes with the host's `ps`, and publish a `top` event.
+
+        Raises Conflict if the container is not running, and the errors of `list_processes`.
+        """
         container = await self.live.starts.wait_settled(self.registry, text)
         if not container.state.pid:
             raise Conflict(f"Container {container.id} is not running")

@@ -45,5 +45,5 @@ async def fetch_attached(
         await store(blob.data, entry)  # last, so that a stored manifest implies stored blobs
 
     with suppress(SampanError):
-        for entry in entries:  # one at a time: each may be large, and an index names thousands
+        for entry in entries:  # one at a time: each may be large, and an index may list thousands
             await fetch(entry)

@@ -1,4 +1,4 @@
-"""GET /distribution/{name}/json: what a registry has under a name, without pulling it."""
+"""GET /distribution/{name}/json: inspect an image in a registry without pulling it."""
 
 from sampan.oci.reference import parse_reference
 from sampan.registry.keychain import Credentials
@@ -11,7 +11,7 @@ class DistributionInspector:
         self._resolver = resolver
 
     async def inspect(self, name: str, *, credentials: Credentials) -> DistributionInspect:
-        """Ask a registry for a name's descriptor and platforms. Raises NotFound, Unreachable."""
+        """Fetch an image's descriptor and platforms. Raises NotFound, Unreachable."""
         reference = parse_reference(name).with_default_tag()
         descriptor, platforms = await self._resolver.index(reference, credentials=credentials)
         return DistributionInspect(

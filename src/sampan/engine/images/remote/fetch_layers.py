@@ -35,7 +35,7 @@ from sampan.store.storage import StoreUser
 
 
 class DownloadPhase(StrEnum):
-    """The states of a download, in the words of Docker's progress rows."""
+    """The states of a download, as Docker's progress rows name them."""
 
     WAITING = "Waiting"
     DOWNLOADING = "Downloading"
@@ -49,7 +49,7 @@ class LayerState(Struct, frozen=True):
 
 
 class FetchedLayer(Struct):
-    """A downloaded blob; `ingested` is its extracted layer until somebody claims it."""
+    """A downloaded blob; `ingested` is its extracted layer until a pull claims it."""
 
     ingested: IngestedLayer | None
 

@@ -32,9 +32,10 @@ class DiffIdsMismatch(DataLoss):
 
 class Prover(StoreUser, kw_only=True):
     async def prove(self, resolved: ResolvedManifest, lease: Lease, report: Report) -> None:
-        """Fetch all layers and check them against the config, unless the image came from there.
+        """Download all layers and check them against the config's diff IDs.
 
-        `lease` keeps the blobs. Raises ErrorAnswer, Unreachable, DataLoss, StorageFailed.
+        Does nothing if the image is known to come from this repository. `lease` protects the blobs.
+        Raises ErrorAnswer, Unreachable, DataLoss, StorageFailed.
         """
         if await self.workers.run(self._is_known, resolved):
             return
@@ -51,7 +52,7 @@ class Prover(StoreUser, kw_only=True):
             raise DiffIdsMismatch
 
     def _is_known(self, resolved: ResolvedManifest) -> bool:
-        """Return whether this very image was pulled from that repository or pushed to it."""
+        """Return whether this exact image was pulled from that repository or pushed to it."""
         name = resolved.reference.without_tag().with_digest(resolved.top.descriptor.digest)
         named_image = self.images.find_named(name)
         images = (
@@ -94,6 +95,6 @@ def _copy(source: BlockingSource, out: BlobWriter) -> Digest:
     _, plain = open_decompressed(copied)
     while piece := plain.read(CHUNK):
         hasher.update(piece)
-    while copied.read(CHUNK):  # what follows the compressed data
+    while copied.read(CHUNK):  # copy any bytes after the compressed data
         pass
     return Digest(PREFIX + hasher.hexdigest())

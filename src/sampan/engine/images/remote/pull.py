@@ -94,8 +94,8 @@ class Puller(StoreUser, kw_only=True):
     ) -> AsyncIterator[Progress]:
         """Pull an image, or all tags if none is named, yielding progress; closing stops it.
 
-        With `proven`, local layers count only if the registry has them too (proof.py). Raises
-        InvalidReference, NotFound, Unreachable, ErrorAnswer.
+        With `verify_source`, local layers count only if the registry has them too (proof.py).
+        Publishes a "pull" event. Raises InvalidReference, NotFound, Unreachable, ErrorAnswer.
         """
         reference = _parse_pull_name(name, tag)
         return self.pull_reference(
@@ -197,7 +197,7 @@ class Puller(StoreUser, kw_only=True):
         return f"the repository has no latest tag; specify one of its tags: {shown}{more}"
 
     async def _find_manifest(self, digest: Digest) -> ManifestBlob | None:
-        """Return a manifest or index from the store; None if it isn't here."""
+        """Return a manifest or index from the store; None if it isn't stored locally."""
 
         def read() -> ManifestBlob | None:
             is_small = self.content.size(digest) <= MAX_MANIFEST_BYTES
@@ -358,7 +358,7 @@ def _make_watcher(layer: Descriptor, report: Report) -> Callable[[LayerState], N
             bars.show(state.phase, row, state.done_bytes, layer.size)
             return
         report(status(state.phase, row))
-        if state.phase is DownloadPhase.COMPLETE:  # it was extracted as it came
+        if state.phase is DownloadPhase.COMPLETE:  # the layer was extracted while downloading
             bars.show("Extracting", row, layer.size, layer.size)
 
     return watch
@@ -378,7 +378,7 @@ def _parse_pull_name(name: str, tag: str) -> Reference:
 
 
 async def _cancel(task: asyncio.Future[None]) -> None:
-    """Cancel a task and wait until it has ended."""
+    """Cancel a task and wait until it has finished."""
     task.cancel()
     await asyncio.wait([task])
 

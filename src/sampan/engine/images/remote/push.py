@@ -99,7 +99,7 @@ class Pusher(StoreUser, kw_only=True):
     ) -> AsyncIterator[Progress]:
         """Push an image under a name that need not exist locally; without a tag, push by digest.
 
-        `insecure` allows plain HTTP and any certificate. `remembers` records the pushed digest.
+        `insecure` allows plain HTTP and any certificate. `record_digest` records the pushed digest.
         """
         async with self.registries.trusting(reference.domain if insecure else "") as registries:
             async for item in self._push(
@@ -158,7 +158,11 @@ class Pusher(StoreUser, kw_only=True):
         credentials: Credentials,
         remembers: bool,
     ) -> None:
-        """Push the image as it was published, or with a new manifest if it never was."""
+        """Push the image as it was published, or with a new manifest if it never was.
+
+        Records and reports the pushed digest. A new manifest is recorded even without
+        `record_digest`.
+        """
         reference = new.reference
         tops = self.images.tops
         top = None

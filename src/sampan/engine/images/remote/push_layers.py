@@ -1,7 +1,7 @@
 """Layer push: reuse a blob in the repository, mount it from another, or upload it.
 
 A compressed blob is pushed unchanged. An uncompressed blob is compressed during the upload and
-written to the content store, where a lease protects it until the push ends.
+written to the content store, where a lease protects it until the push finishes.
 """
 
 import asyncio

@@ -90,7 +90,7 @@ class PublishedPusher(LayerPusher, kw_only=True):
     origins: Origins
 
     async def push(self, top: Descriptor) -> None:
-        """Push `top` with all that it names. Raises BlobUnavailable if a part can't be found."""
+        """Push `root` and all it references. Raises BlobUnavailable if a part can't be found."""
         await self._send(top, self.reference.tag or top.digest)
 
     async def _send(self, entry: Descriptor, target: str) -> None:
@@ -114,7 +114,7 @@ class PublishedPusher(LayerPusher, kw_only=True):
             return await self.origins.manifest(entry)
 
     async def _send_blobs(self, document: Manifest) -> None:
-        """Push a manifest's layers, each once, then its config."""
+        """Push a manifest's layers, each once, then its config; record the pushed layers."""
         known = await self.workers.run(self._map_local_layers, document)
         layers = list({layer.digest: layer for layer in document.layers}.values())
         for layer in layers:
@@ -133,7 +133,7 @@ class PublishedPusher(LayerPusher, kw_only=True):
             await self.workers.run(self.pushed.remember, pairs, self.reference.name)
 
     def _map_local_layers(self, document: Manifest) -> dict[Digest, LocalLayer]:
-        """Map a manifest's layer digests to the local layers; empty if its image isn't here."""
+        """Map a manifest's layer digests to the local layers; empty if the image isn't local."""
         try:
             image = self.images.get(document.config.digest)
         except NoSuchImage:
@@ -157,7 +157,7 @@ class PublishedPusher(LayerPusher, kw_only=True):
             if await self.pusher.mount(blob.digest, source):
                 return f"Mounted from {source}"
         if not await self.workers.run(self.content.has, blob.digest):
-            if known is None:  # of another platform
+            if known is None:  # the blob belongs to another platform
                 raise BlobUnavailable(blob.digest)
             made = await self.workers.run(compress, self.content, known.blob, self.lease)
             if made.digest != blob.digest:

@@ -1,8 +1,8 @@
 """Remembers under which digests and in which repositories layers were pushed.
 
 With that, a second push finds a layer without compressing it again, and a push to another
-repository of the same registry can mount it. These are hints: the registry is asked each time.
-Garbage collection removes those of layers that no image has.
+repository of the same registry can mount it. These are hints: the registry is checked each time.
+Garbage collection removes the hints for layers that no image uses.
 """
 
 from collections.abc import Iterable, Sequence
@@ -47,7 +47,7 @@ class PushedBlobs:
             return []
 
     def remember(self, blobs: Sequence[tuple[Digest, Descriptor]], repository: str) -> None:
-        """Note that these layers, by diff id, are in `repository` (a canonical name) now."""
+        """Record that these layers, by diff id, are in `repository` (a canonical name) now."""
         self._documents.put_many(
             {
                 diff_id: msgspec.json.encode(self._prepend(diff_id, blob, repository))

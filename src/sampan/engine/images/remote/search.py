@@ -100,6 +100,7 @@ def _split_term(term: str) -> tuple[str, str]:
 
 
 def _parse(body: bytes, domain: str) -> list[SearchResult]:
+    """Parse a search response. Raises SearchUnsupported if it is not in the v1 format."""
     try:
         rows = msgspec.json.decode(body, type=_Answer).results or []
         return [msgspec.convert(row, SearchResult) for row in rows]

@@ -20,7 +20,7 @@ from sampan.lib.web.download import open_url
 from sampan.lib.web.failures import describe_failure
 from sampan.lib.web.url_secrets import hide_credentials
 
-_SAID_BYTES = 1024  # of an error's body
+_SAID_BYTES = 1024  # included in the error message
 _NOT_IN_HOSTS = re.compile(r"[%\s/\\]")
 
 
@@ -142,6 +142,7 @@ def _reporting_failures(url: str) -> Iterator[None]:
 
 
 async def _check_status(url: str, response: aiohttp.ClientResponse) -> None:
+    """Raise ArchiveMissing for HTTP 404, and FetchRefused for any other error status."""
     if response.status >= 400:
         said = (await read_up_to(response, _SAID_BYTES)).decode(errors="replace").strip()
         text = (
