@@ -1,8 +1,8 @@
-"""The cause of what the engine does: a client, or a reason of its own.
+"""Attributes events to their cause: a client, or an internal reason of the engine.
 
-Each event takes the cause of the block in which it is published. Tasks that a block spawns share
-its cause only until the block ends, so that a container's later life is never blamed on the client
-that started it.
+Each event takes the cause of the `with` block in which it is published. Tasks that a block spawns
+share its cause only until the block exits, so that a container's later events are never attributed
+to the client that started it.
 """
 
 import pwd
@@ -23,7 +23,7 @@ JOB = "its job"
 RESTART_POLICY = "its restart policy"
 SHUTDOWN = "the engine's shutdown"
 SWARM = "the swarm"
-ENGINE = "the engine"  # where no block names a cause
+ENGINE = "the engine"  # the default, outside any block
 
 _UNMAPPED_UID = 65534
 
@@ -42,7 +42,7 @@ class Cause(Struct, frozen=True):
     certificate: str = ""
 
     def describe(self) -> str:
-        """Return the cause in words, like "ann as root (docker)". May wait for a name service."""
+        """Return the cause in words, like "ann as root (docker)". May block on a user lookup."""
         if self.uid is None:
             known = self.certificate and f"certificate {self.certificate} at {self.address}"
             return self.reason or known or self.address or "a client"
@@ -53,7 +53,7 @@ class Cause(Struct, frozen=True):
 
 
 class _Block(Struct):
-    find: Callable[[], Cause] | None  # None once the block has ended
+    find: Callable[[], Cause] | None  # None once the block has exited
     is_lasting: bool = False
 
 
@@ -68,16 +68,19 @@ def find_cause() -> Cause:
 
 
 def caused_by(reason: str, *, lasting: bool = False) -> AbstractContextManager[None]:
-    """Name the engine's own reason as the cause of the block's events.
+    """Attribute the block's events to an internal reason of the engine.
 
-    With `lasting`, the block's tasks keep the reason after its end, and so do all calls to a
-    socket on which the block begins to listen.
+    With `persistent`, the block's tasks retain the reason after it exits, and so do all requests to
+    a socket that starts listening in the block.
     """
     return _enter(_Block(lambda: Cause(reason), lasting))
 
 
 def serving(find_client: Callable[[], Cause]) -> AbstractContextManager[None]:
-    """Name a client as the cause of the block's events; it is identified only if there are any."""
+    """Attribute the block's events to a client, unless an outer block is persistent.
+
+    `find_client` is called only if there are events.
+    """
     outer = _block.get()
     return _enter(_Block(outer.find if outer and outer.is_lasting else find_client))
 
@@ -95,6 +98,7 @@ def _enter(block: _Block) -> Iterator[None]:
 
 @lru_cache(32)
 def _name_user(uid: int) -> str:
+    """Return a uid's user name, or "uid N". In rootless mode, uid 0 is the daemon's user."""
     privileges = read_privileges()
     if privileges.ids and privileges.is_rootless:
         if uid == _UNMAPPED_UID:

@@ -1,11 +1,11 @@
 """POST /build, and the stores that builds of both protocols share.
 
-The body is read to its end before anything is answered, into the build's scratch directory
+The body is read to its end before the response starts, into the build's scratch directory
 
     <data root>/tmp/build-<id>/      context spool, downloads, mount points of steps
 
-which is removed when the build ends; `clean` removes leftovers from a daemon crash. Tags are
-applied only after the whole build has succeeded.
+which is removed when the build ends; `remove_leftovers` removes leftovers from a daemon crash. Tags
+are applied only after the whole build has succeeded.
 """
 
 import shutil
@@ -64,7 +64,7 @@ from sampan.store.storage import StoreUser
 
 _PREFIX = "build-"
 _STEP_SNAPSHOTS = "build-"
-LEFT_LAYERS = "left-"  # of failed steps
+LEFT_LAYERS = "left-"  # layers committed from the snapshots of failed steps
 
 
 class EmptyDockerfile(InvalidArgument):
@@ -88,8 +88,8 @@ class Builds(StoreUser, kw_only=True):
     def build(self, request: BuildRequest, body: AsyncIterator[bytes]) -> AsyncIterator[Message]:
         """Run a classic build and yield its progress objects.
 
-        A wrong request, context or Dockerfile raises before the first object. The body is read to
-        its end before that: clients deadlock otherwise.
+        An invalid request, context or Dockerfile raises before the first object. The body is read
+        to its end before that: clients deadlock otherwise.
         """
 
         async def work(messages: ClassicProgress) -> None:
@@ -111,7 +111,7 @@ class Builds(StoreUser, kw_only=True):
         mounts.unmount_below(self.scratch)
         for path in self.scratch.glob(f"{_PREFIX}*"):
             shutil.rmtree(path, ignore_errors=True)
-        for snapshot in reversed(list(self.snapshots.walk())):  # the upper ones first
+        for snapshot in reversed(list(self.snapshots.walk())):  # children before parents
             if snapshot.key.startswith(LEFT_LAYERS if snapshot.committed else _STEP_SNAPSHOTS):
                 self.snapshots.remove(snapshot.key)
 
@@ -175,7 +175,10 @@ class Builds(StoreUser, kw_only=True):
         unused: list[str],
         messages: ClassicProgress,
     ) -> None:
-        """Give the built image its tags, and write the last messages."""
+        """Tag the built image, publish its create event, and write the final messages.
+
+        An untagged image is marked as user-owned, so that a cache prune retains it.
+        """
         identifier = image.id
         if request.quiet:
             messages.put(make_stream_message(f"{identifier}\n"))
@@ -208,9 +211,9 @@ class Builds(StoreUser, kw_only=True):
     ) -> Builder:
         """Return a builder for one build.
 
-        `cache_from` narrows the cache to the steps of these images, `imports` widen it, and `space`
-        names a private part of it. The builder adds its base images to `base_images`;
-        `policy` decides about them.
+        `cache_from` restricts the cache to the steps of these images, `imports` adds imported
+        caches, and `namespace` selects a private cache namespace, overriding `cache_from`. The
+        builder checks base images against `policy` and adds them to `base_images`.
         """
         bases = StoredBases(
             images=self.images,
@@ -247,7 +250,7 @@ class Builds(StoreUser, kw_only=True):
 
     @asynccontextmanager
     async def scratch_directory(self) -> AsyncIterator[Path]:
-        """Make a directory that is removed when the context is left."""
+        """Yield a new temporary directory, and remove it on exit."""
         path = Path(await self.workers.run(tempfile.mkdtemp, prefix=_PREFIX, dir=self.scratch))
         async with self._removing(path):
             yield path
@@ -268,7 +271,10 @@ class Builds(StoreUser, kw_only=True):
         downloader: UrlDownloader,
         stack: ExitStack,
     ) -> tuple[Dockerfile, ContextTree, IgnoreRules]:
-        """Make `scratch`, and read the context, which `stack` closes, from the body or a URL."""
+        """Create `scratch` and read the context from the body or a URL; `stack` closes it.
+
+        Returns the parsed Dockerfile, the context without ignored files, and the ignore rules.
+        """
 
         def read_body(source: BlockingSource) -> tuple[Dockerfile, ContextTree, IgnoreRules]:
             scratch.mkdir(0o700)
@@ -286,7 +292,7 @@ class Builds(StoreUser, kw_only=True):
 
 
 def _remove(scratch: Path) -> None:
-    """Remove a scratch directory, if it was made; most are empty by now."""
+    """Remove a scratch directory if it exists. Tries rmdir first, because most are empty."""
     try:
         scratch.rmdir()
     except OSError:
@@ -311,7 +317,11 @@ def read_remote_context(path: Path, scratch: Path, dockerfile: str) -> tuple[Con
 
 
 def _read(context: ContextTree, name: str) -> tuple[Dockerfile, ContextTree, IgnoreRules]:
-    """Return the parsed Dockerfile, the context without ignored files, and the ignore rules."""
+    """Return the parsed Dockerfile, the context without ignored files, and the ignore rules.
+
+    The default name falls back to `dockerfile`. Raises ContextFileMissing, EmptyDockerfile or a
+    parse error.
+    """
     wanted = name or DEFAULT_DOCKERFILE
     try:
         text = context.read_text(wanted)

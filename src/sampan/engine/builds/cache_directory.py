@@ -25,11 +25,11 @@ from sampan.oci.digest import Digest, parse_digest
 from sampan.oci.manifest import Index, encode, parse_manifest
 from sampan.store.layout.documents import INDEX, LAYOUT, LAYOUT_DOCUMENT, blob_path
 
-_MODE = 0o644  # the client's user isn't the engine's
+_MODE = 0o644  # readable by the client, which runs as another user
 
 
 class EngineDirectory(Struct, frozen=True):
-    """See cache_store.BlobStore. Its methods raise OSError."""
+    """A cache directory on the engine's host (cache_store.BlobStore). Methods raise OSError."""
 
     root: Path
     workers: Workers
@@ -64,7 +64,7 @@ class EngineDirectory(Struct, frozen=True):
         return index.manifests[-1].digest if isinstance(index, Index) and index.manifests else None
 
     def write_index(self, entry: Descriptor) -> None:
-        """Make `entry` the directory's cache: the commit point. Blocks."""
+        """Atomically point the index at the manifest `entry`. This is the commit point. Blocks."""
         index = Index(mediaType=mediatypes.OCI_INDEX, manifests=(entry,))
         write_atomic(self.root / LAYOUT, LAYOUT_DOCUMENT, mode=_MODE)
         write_atomic(self.root / INDEX, encode(index), mode=_MODE)

@@ -1,6 +1,6 @@
 """Build caches in registries: pushed like an image, fetched step by step.
 
-    manifest   config: the document of the steps (our media type)     layers: what the steps made
+    manifest   config: the cache document (our media type); layers: the steps' outputs
 
 An export pushes the layers first and the manifest last, so a tag never refers to a partial cache.
 An import fetches the cache document first, and a layer only on a cache hit.
@@ -41,7 +41,7 @@ from sampan.store.storage import StoreUser
 
 Encoded = Callable[[Mapping[str, Descriptor]], bytes]
 
-_BUILDKITS = "application/vnd.buildkit.cacheconfig.v0"  # a manifest's config, or in an index
+_BUILDKITS = "application/vnd.buildkit.cacheconfig.v0"  # as config or index entry
 
 
 class OtherFormat(Unsupported):
@@ -64,7 +64,7 @@ class RegistryCaches(StoreUser, kw_only=True):
     ) -> None:
         """Push a cache's layers, document and manifest.
 
-        `document` is called with the pushed blobs by diff id.
+        `encode_document` is called with the pushed blobs by diff id.
         """
         repository = await self.registries.repository(reference, credentials, actions=PUSH)
         pusher = LayerPusher(
@@ -89,9 +89,9 @@ class RegistryCaches(StoreUser, kw_only=True):
         )
 
     async def fetch(self, reference: Reference, credentials: Credentials) -> ImportedCache | None:
-        """Fetch a cache, an image's inline cache or else its history; None if it is no image.
+        """Fetch a cache, an image's inline cache, or else its history; None for other artifacts.
 
-        Raises the registry's failure, BadCacheDocument.
+        Raises registry errors, BadCacheDocument, or UnsupportedCacheFormat for a BuildKit cache.
         """
         repository, blob = await ManifestResolver(self.registries).top(
             reference, credentials=credentials
@@ -122,7 +122,7 @@ class RegistryCaches(StoreUser, kw_only=True):
 
 
 class _RegistryLayers(LayersHere, kw_only=True):
-    """See imports.LayerBlobs."""
+    """Downloads the layers of an imported cache from a registry (imports.LayerBlobs)."""
 
     repository: Repository
     fetcher: LayerFetcher
@@ -130,7 +130,7 @@ class _RegistryLayers(LayersHere, kw_only=True):
     async def fetch(
         self, spec: ImageSpec, layers: Sequence[Descriptor], lease: Lease
     ) -> tuple[Descriptor, ...]:
-        """Download the layers that aren't here yet, and return all layers' descriptors."""
+        """Download the layers that are missing locally, and return all layers' descriptors."""
         present = await self.workers.run(self.find, spec, layers, lease)
         fetched = []
         async with AsyncExitStack() as stack:

@@ -21,7 +21,7 @@ _TERM = re.compile(r"(?P<name>[\w.-]+)(?:(?P<operator>==|~=|!=)(?P<value>.*))?",
 
 
 def parse_prune_query(text: Callable[[str], str]) -> PruneWish:
-    """Parse the query of POST /build/prune; `text` returns a parameter or "".
+    """Parse the query of POST /build/prune; `get_param` returns a parameter or "".
 
     Raises InvalidArgument.
     """
@@ -42,7 +42,7 @@ def parse_prune_query(text: Callable[[str], str]) -> PruneWish:
 def parse_terms(terms: Sequence[str]) -> Filters:
     """Parse BuildKit's filters: `id~=abc`, `type==regular`, `shared`. Raises InvalidArgument.
 
-    buildx sends all of them in one text, with commas between them, and an empty one for none.
+    buildx sends all filters in one comma-separated string, which is empty if there are none.
     """
     filters: dict[str, tuple[str, ...]] = {}
     for term in (term for text in terms for term in _TERMS.findall(text) if term.strip()):
@@ -55,7 +55,7 @@ def parse_terms(terms: Sequence[str]) -> Filters:
 
 
 def _parse_bytes(text: Callable[[str], str], name: str) -> int:
-    """Parse the parameter `name`, read with `text`, as a byte count of at least 0."""
+    """Parse the parameter `name` as a byte count; negative is 0. Raises InvalidArgument."""
     given = text(name)
     try:
         return max(int(given or "0"), 0)

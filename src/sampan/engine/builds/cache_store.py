@@ -35,7 +35,7 @@ _CHUNK = 1 << 20
 
 
 class BlobStore(Protocol):
-    """The client's directory. Its methods raise the client's failures."""
+    """The blobs in a cache directory. Methods propagate the client's errors."""
 
     def pieces(self, digest: Digest, /) -> AsyncIterator[bytes]:
         """Yield a blob's content in chunks."""
@@ -45,7 +45,7 @@ class BlobStore(Protocol):
     ) -> None: ...
 
 
-StoreOf = Callable[[str], Awaitable[BlobStore]]  # by the path that the client gave
+StoreOf = Callable[[str], Awaitable[BlobStore]]  # takes the client's directory path
 
 
 async def write_store(
@@ -94,7 +94,7 @@ async def _put(store: BlobStore, data: bytes, media_type: str) -> Descriptor:
 
 
 async def _get(store: BlobStore, digest: Digest) -> bytes:
-    """Read a whole blob from the store, checking its size limit and its digest."""
+    """Read a whole blob. Raises BadCacheDocument if it is too large or has the wrong digest."""
     data = bytearray()
     async for piece in store.pieces(digest):
         data += piece
@@ -106,7 +106,7 @@ async def _get(store: BlobStore, digest: Digest) -> bytes:
 
 
 class StoreLayers(LayersHere, kw_only=True):
-    """See imports.LayerBlobs."""
+    """Copies the layers of an imported cache from a `BlobStore` (imports.LayerBlobs)."""
 
     store: BlobStore
 

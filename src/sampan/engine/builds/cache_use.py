@@ -1,12 +1,12 @@
-"""Disk use of the build cache, and its pruning: `system df`, `builder prune`, the bounds.
+"""Disk usage and pruning of the build cache: `system df`, `builder prune` and size limits.
 
 A record is a finished step (regular), the directory of a cache mount (exec.cachemount), or the last
 copy of a client's directory (source.local):
 
-    in use   by a build that is running: never removed
-    shared   its image is the user's as well (named, in a container, a build's result), or below
-             such an image: removing the record frees nothing, and only `all` asks for it
-    private  the rest: its layer goes away with it
+    in use   used by a running build; never removed
+    shared   its image, or a descendant, is also user-owned (tagged, used by a container, or
+             a build result); removing the record frees nothing, and only `all` selects it
+    private  any other record; its layer is removed with it
 
 Least recently used records are removed first, and child steps before their parents. An intermediate
 image (no name, container or children) is removed with its last record.
@@ -80,7 +80,7 @@ class BuildCacheUse(StoreUser, kw_only=True):
     root: Path
 
     async def records(self, wish: PruneWish | None = None) -> list[CacheRecord]:
-        """Return the records, most recently used first; may omit those irrelevant to `wish`.
+        """Return the records, most recently used first; may omit those irrelevant to `options`.
 
         Also deletes the cache entries whose image turns out to be missing.
         """
@@ -96,7 +96,7 @@ class BuildCacheUse(StoreUser, kw_only=True):
         return sorted(records, key=lambda record: (-record.used_ns, record.id))
 
     async def prune(self, wish: PruneWish) -> PrunedCache:
-        """Remove the records that `wish` selects, and publish an event. Raises InvalidFilter."""
+        """Remove the records that `options` selects, and publish an event. Raises InvalidFilter."""
         wish.filters.check_keys(_FILTERS)
         removed = await self._remove(await self._choose(wish))
         pruned = PrunedCache(tuple(removed))
@@ -108,7 +108,7 @@ class BuildCacheUse(StoreUser, kw_only=True):
         return await self.prune(wish) if await self._choose(wish) else PrunedCache()
 
     async def trim(self) -> int:
-        """Forget the least recently used steps if there are too many; return how many."""
+        """Remove the least recently used steps if there are too many; return the number removed."""
         entries = await self.workers.run(self.cache.entries)
         if len(entries) <= MOST_STEPS:
             return 0
@@ -139,7 +139,7 @@ class BuildCacheUse(StoreUser, kw_only=True):
     # --- in a worker ------------------------------------------------------------------------
 
     def _list_steps(self, contained: set[str], wish: PruneWish) -> list[CacheRecord]:
-        """Describe the steps that matter to `wish`; `contained` has the images of containers."""
+        """Describe the steps that `options` could select; delete entries whose image is missing."""
         private = self.images.uses.list_private(contained)
         entries = self.cache.entries() if private or wish.everything else {}
         is_by_age = wish.unused_for_ns and not wish.has_sizes
@@ -208,7 +208,7 @@ class BuildCacheUse(StoreUser, kw_only=True):
 def choose(
     records: Sequence[CacheRecord], wish: PruneWish, *, now_ns: int, free_bytes: int
 ) -> list[CacheRecord]:
-    """Return the records that `wish` selects, in the order of their removal. Pure."""
+    """Return the records that `options` selects, in removal order. Pure."""
     total = sum(record.freed_bytes for record in records)
     kept = wish.kept_bytes(total, free_bytes)
     chosen = []
@@ -230,7 +230,7 @@ def choose(
 
 _FILTERS = (
     *("until", "unused-for", "id", "type", "description", "inuse", "shared", "private"),
-    *("label", "label!"),  # `system prune --filter label=x` asks for them; records have none
+    *("label", "label!"),  # `system prune --filter label=x` sends these; records have no labels
 )
 
 

@@ -1,10 +1,10 @@
 """`--cache-from` and `--cache-to`: build caches in registries, directories and images.
 
     type=inline                               inside the image that is built
-    type=registry,ref=NAME[,mode=min|max]     a manifest whose config is the document of the steps;
+    type=registry,ref=NAME[,mode=min|max]     a manifest whose config is the cache document;
                                               as a source also an image with an inline cache
     type=local,src=DIR  dest=DIR,mode=        the same in a directory of the client (cache_store.py)
-    NAME                                      an image, here or in a registry: its inline cache,
+    NAME                                      a local or registry image: its inline cache,
                                               else its history
     compression=, force-compression=, compression-level=     how layers are written (compression.py)
     ignore-error=true                         a cache that can't be written doesn't fail the build
@@ -67,7 +67,8 @@ _SHARED: Mapping[str, tuple[str, ...] | None] = {
 _KNOWN_OPTIONS: Mapping[str, Mapping[str, tuple[str, ...] | None]] = {
     INLINE: {"mode": None},
     REGISTRY: {"ref": None, **_SHARED},
-    LOCAL: {"dest": None, "tag": None, "reset": None, **_SHARED},  # two are for the client
+    # The client handles tag and reset.
+    LOCAL: {"dest": None, "tag": None, "reset": None, **_SHARED},
 }
 
 
@@ -101,19 +102,19 @@ class CacheOption(Struct, frozen=True):
 
     @property
     def may_fail(self) -> bool:
-        """Tell whether `ignore-error` is set, so that a failure doesn't fail the build."""
+        """Whether `ignore-error` is set, so that a failed export doesn't fail the build."""
         return BOOLEANS.get(self.options.get("ignore-error", ""), False)
 
     @property
     def everything(self) -> bool:
-        """Return whether the steps of all stages are wanted (mode=max)."""
+        """Whether the steps of all stages are exported (mode=max)."""
         return self.options.get("mode", "min") == "max"
 
 
 def check_targets(targets: Sequence[CacheOption]) -> None:
     """Check the options of --cache-to before anything is built.
 
-    Raises CacheTypeUnsupported, InvalidArgument.
+    Raises CacheTypeUnsupported, CacheOptionUnsupported or InvalidArgument.
     """
     for target in targets:
         mode = target.options.get("mode", "min")
@@ -133,6 +134,7 @@ def check_targets(targets: Sequence[CacheOption]) -> None:
 
 
 def _check_options(target: CacheOption) -> None:
+    """Raise CacheOptionUnsupported for an unknown option or an unsupported value."""
     known = _KNOWN_OPTIONS[target.kind]
     for name, value in target.options.items():
         allowed = known.get(name, ())
@@ -155,7 +157,10 @@ class BuildCaches(StoreUser, kw_only=True):
         note: Callable[[str], None],
         stores: StoreOf | None = None,
     ) -> list[ImportedCache]:
-        """Read the documents of caches, without their layers; report unreadable ones to `note`."""
+        """Read the cache documents, without their layers.
+
+        An unreadable cache is skipped and reported to `warn`.
+        """
         caches: list[ImportedCache] = []
         for option in wanted:
             try:
@@ -172,10 +177,9 @@ class BuildCaches(StoreUser, kw_only=True):
         credentials: CredentialSource,
         stores: StoreOf,
     ) -> Mapping[str, str]:
-        """Export steps to a registry or a directory; return the answers for the client.
+        """Export steps to a registry or a directory; return the response entries for the client.
 
-        `results` are the final states of all platforms. Raises the registry's or the client's
-        failure.
+        `results` are the final states of all platforms. Registry and client errors propagate.
         """
         chosen = list(steps) if target.everything else select_final_steps(results, steps)
         layers = list_new_layers(chosen)
@@ -212,7 +216,7 @@ class BuildCaches(StoreUser, kw_only=True):
         return {}
 
     def _pack(self, layers: Sequence[LocalLayer], form: Form, lease: Lease) -> list[LocalLayer]:
-        """Return the layers with their blobs in the compression that `form` asks for."""
+        """Return the layers with their blobs converted to the requested compression. Blocks."""
         return [
             LocalLayer(layer.diff_id, pack(self.content, layer.blob, lease, form))
             for layer in layers
@@ -221,7 +225,11 @@ class BuildCaches(StoreUser, kw_only=True):
     async def _read_source(
         self, option: CacheOption, credentials: CredentialSource, stores: StoreOf | None
     ) -> Sequence[ImportedCache]:
-        """Load the caches of one `--cache-from`: a directory, a local image or a registry."""
+        """Load the caches of one `--cache-from`: a directory, a local image or a registry.
+
+        The registry is not contacted for `type=inline` or if the local image has an inline cache. A
+        registry error is ignored if the image exists locally.
+        """
         if option.kind == LOCAL and stores is not None:
             store = await stores(option.get("src"))
             digest = option.options.get("digest")
@@ -267,7 +275,7 @@ class _StoredLayers(LayersHere):
     async def fetch(
         self, spec: ImageSpec, layers: Sequence[Descriptor], lease: Lease
     ) -> tuple[Descriptor, ...]:
-        """Return the descriptors of the locally stored layers; raise if one is missing."""
+        """Return the descriptors of the local layers. Raises BadCacheDocument if one is missing."""
         local_layers = self.find(spec, layers, lease)
         missing = [
             layer.digest

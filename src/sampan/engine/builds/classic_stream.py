@@ -4,7 +4,7 @@ r"""Renders build events as the classic protocol's JSON objects, which clients p
     {"stream": " ---> Running in 1f2b8edef8c5\n"}   {"aux": {"ID": "sha256:..."}}
     {"errorDetail": {"code": 9, "message": "..."}, "error": "..."}
 
-Standard error comes in red. Texts are moby's (v28 builder/dockerfile), among them the odd plural of
+Stderr output is colored red. The texts match moby's (v28 builder/dockerfile), including
 "# Executing 1 build trigger".
 """
 

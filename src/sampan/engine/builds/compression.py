@@ -1,10 +1,10 @@
-"""The options that choose the compression of layers, for images and for build caches.
+"""The layer compression options of image exporters and build caches.
 
-    compression=gzip|zstd|uncompressed      of layers that are made here; others stay as they are
-    force-compression=true                  of all
+    compression=gzip|zstd|uncompressed      for new layers; existing layers are unchanged
+    force-compression=true                  recompress existing layers too
     compression-level=N                     gzip 0 to 9, zstd 0 to 22
 
-estargz and nydus are refused by name. Pure.
+estargz and nydus are rejected. This module does no I/O.
 """
 
 from collections.abc import Mapping
@@ -27,7 +27,10 @@ class BadForm(InvalidArgument):
 
 
 def parse_form(options: Mapping[str, str], *, is_oci: bool = True) -> Form:
-    """Parse the compression options; `is_oci` chooses OCI's media types. Raises BadForm."""
+    """Parse the compression options; `is_oci` selects OCI media types.
+
+    Raises InvalidCompressionOptions.
+    """
     name = options.get("compression", "gzip")
     compression = COMPRESSIONS.get(name)
     if compression is None:
@@ -44,7 +47,7 @@ def parse_form(options: Mapping[str, str], *, is_oci: bool = True) -> Form:
 
 
 def _parse_level(text: str, name: str, most: int) -> int | None:
-    """Parse a level from 0 to `most` for the compression `name`; "" gives None."""
+    """Parse a level from 0 to `max_level` for the compression `name`; "" gives None."""
     if not text:
         return None
     if not text.isdecimal() or int(text) > most:

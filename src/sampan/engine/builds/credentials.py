@@ -50,7 +50,10 @@ def _add_scheme(scheme: str, token: str) -> str:
 
 
 async def _get(secrets: BuildSecrets, name: str) -> str:
-    """Return a secret's stripped text, or "" if absent; refuse control characters."""
+    """Return a secret's stripped text, or "" if it is missing.
+
+    Raises InvalidArgument if the text contains control characters.
+    """
     value = await secrets.get(name)
     text = (value or b"").decode("utf-8", "replace").strip()
     if any(ord(char) < 0x20 for char in text):

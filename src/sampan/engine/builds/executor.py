@@ -1,11 +1,12 @@
-"""RUN steps: the OCI runtime's `run`, as a child of the daemon, in a bundle of its own.
+"""RUN steps: the OCI runtime's `run`, as a child of the daemon, with one bundle per step.
 
     <exec root>/build/steps/<id>/   config.json, hosts, hostname, resolv.conf, runtime.log
     <exec root>/build/<runtime>/    the runtime's state
 
 Steps have no monitor process: a build does not outlive the daemon, and `run` saves a round trip.
 The runtime logs to runtime.log, separately from the step's output. A nonzero exit code with a
-nonempty log means that the process failed to start. `clean` kills steps left by a daemon crash.
+nonempty log means that the process failed to start. `remove_leftovers` kills steps left by a daemon
+crash.
 """
 
 import asyncio
@@ -71,7 +72,8 @@ _ENVIRONMENT = {"PATH": "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin
 class BuildExecutor:
     """Runs build steps with the OCI runtime (executor.StepExecutor).
 
-    `root` is <exec root>/build. `place` returns a step's cgroup from its id and requested parent.
+    `root` is <exec root>/build. `get_cgroup_path` returns a step's cgroup from its id and requested
+    parent.
     """
 
     def __init__(
@@ -157,11 +159,11 @@ class BuildExecutor:
     async def hold(
         self, step: ExecStep, host: HostSettings, network: BuildNetwork
     ) -> AsyncIterator[HeldContainer]:
-        """Prepare a container for several programs; kill them when the context is left."""
+        """Yield a container for several processes; kill them and remove its bundle on exit."""
         joined = await network.join(step.network)
 
         def write(first: ExecStep) -> Path:
-            shutil.rmtree(bundle, ignore_errors=True)  # of a program that couldn't be started
+            shutil.rmtree(bundle, ignore_errors=True)  # left by a process that failed to start
             self._write_bundle(bundle, first, _add_own(host, first.own), network, joined)
             return bundle
 
@@ -232,7 +234,7 @@ class BuildExecutor:
         user = resolve_user(step.rootfs, step.user)
         hostname = _choose_hostname(step)
         env = {"HOME": user.home, "HOSTNAME": hostname, **step.env}
-        plain = HostSettings(Privileged=host.Privileged)  # steps have no profiles of their own
+        plain = HostSettings(Privileged=host.Privileged)  # steps can't set custom profiles
         profile, annotations = self._seccomp.of(plain, list_capabilities(host, self._facts))
         return SpecInput(
             host=host,
@@ -268,7 +270,11 @@ class BuildExecutor:
     async def _run(
         self, program: RuntimeProgram, bundle: Path, step: ExecStep, output: OnOutput
     ) -> int:
-        """Run a step's bundle with the OCI runtime, passing output on; return the exit code."""
+        """Run a step's bundle with the OCI runtime, forward its output, and return the exit code.
+
+        A signal gives 128 plus its number. Raises a launch error if the runtime logged a failure.
+        Cancellation kills the container.
+        """
         log = bundle / "runtime.log"
         null = open_null()
         try:
@@ -312,7 +318,10 @@ class BuildExecutor:
 
 
 def _add_own(host: HostSettings, own: OwnSettings | None) -> HostSettings:
-    """Add the settings of one step to the build's, whose limits win. Raises InvalidArgument."""
+    """Merge a step's settings into the build's, whose limits take precedence.
+
+    Raises InvalidArgument for an invalid extra host.
+    """
     if own is None:
         return host
     for entry in own.extra_hosts:
@@ -340,7 +349,7 @@ def _convert_mount(mount: StepMount) -> SpecMount:
 
 
 class _Session(Struct, frozen=True):
-    """See executor.StepSession."""
+    """Runs one build's steps with its shared network and limits (executor.StepSession)."""
 
     executor: BuildExecutor
     host: HostSettings
@@ -348,10 +357,10 @@ class _Session(Struct, frozen=True):
 
     async def run(self, step: ExecStep, output: OnOutput) -> int:
         """Run a build step once a slot is free, and return its exit code."""
-        # A frontend waits for steps of its own, so it takes no slot.
+        # A frontend waits for the steps that it starts, so holding a slot could deadlock.
         async with self.executor.slots.take() if step.talk is None else nullcontext():
             return await self.executor.run(step, self.host, self.network, output)
 
     def hold(self, step: ExecStep) -> AbstractAsyncContextManager[HeldContainer]:
-        """Keep a container with the step's settings, in which several programs can run."""
+        """Open a container with the step's settings, in which several processes can run."""
         return self.executor.hold(step, self.host, self.network)

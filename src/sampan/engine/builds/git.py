@@ -32,9 +32,9 @@ _BRANCHES = "refs/heads/"
 _NO_REF = "couldn't find remote ref"
 _NOT_SHALLOW = "does not support shallow"
 _AGENT = "default"
-_PATIENCE = ("http.lowSpeedLimit=1", "http.lowSpeedTime=300")  # as for downloads: remote.READ_S
-_STORE, _CONFIG = "credentials", ".gitconfig"  # by this name old versions of git find it, too
-# Best effort for submodules, as BuildKit and GitHub's own checkout have it.
+_PATIENCE = ("http.lowSpeedLimit=1", "http.lowSpeedTime=300")  # see remote.READ_TIMEOUT_S
+_STORE, _CONFIG = "credentials", ".gitconfig"  # old git versions only find this name
+# Best effort for submodules, as in BuildKit and GitHub's checkout action.
 _SHARED_SCOPES = ("https://github.com/", "https://www.github.com/")
 
 
@@ -73,7 +73,7 @@ class GitClones:
         self._lent = lent
 
     async def clone(self, url: GitUrl, *, keep_git_dir: bool = False, checksum: str = "") -> Path:
-        """Check out the commit that `url` means, and return the requested directory.
+        """Check out the commit that `url` refers to, and return the requested directory.
 
         Raises BuildNeedsGit, NoAgent, CloneFailed, InvalidArgument, SubdirMissing.
         """
@@ -161,6 +161,7 @@ class GitClones:
 
 
 class _Git:
+    """Runs git for one remote and converts its errors."""
     def __init__(self, program: Git, remote: str) -> None:
         self._git = program
         self._remote = remote
@@ -189,7 +190,7 @@ def _is_ssh(remote: str) -> bool:
 
 
 def _split_credentials(remote: str) -> tuple[str, str]:
-    """Return the address without its password, and the line for git's credential store."""
+    """Return the URL without credentials, and the line for git's credential store or ""."""
     parts = urlsplit(remote)
     user, at, host = parts.netloc.rpartition("@")
     if parts.scheme not in {"http", "https"} or not at:
@@ -225,7 +226,7 @@ def _finish(repository: Path, subdir: str, keep_git_dir: bool, time_s: int | Non
             if ".git" in names:
                 shutil.rmtree(Path(folder, ".git"))
                 names.remove(".git")
-            if ".git" in files:  # a submodule's, which only says where its repository is
+            if ".git" in files:  # a submodule's gitfile
                 Path(folder, ".git").unlink()
     if time_s is not None:
         for folder, names, files in os.walk(repository, topdown=False):

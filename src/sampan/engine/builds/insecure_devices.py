@@ -19,7 +19,7 @@ _MISC = (
     ("/dev/loop-control", 10, 237),
 )
 _LOOP_MAJOR = 7
-_SPARE_LOOPS = 8  # from the first free one on
+_SPARE_LOOPS = 8  # counted from the first free loop device
 _LOOP_CTL_GET_FREE = 0x4C82  # linux/loop.h
 
 
@@ -38,7 +38,7 @@ def _make_node(path: str, kind: str, major: int, minor: int) -> Device:
 
 def _find_free_loop() -> int:
     """Return the number of the first free loop device, or 0 if there are none."""
-    with suppress(OSError):  # no loop devices here
+    with suppress(OSError):  # the host has no loop devices
         control = os.open("/dev/loop-control", os.O_RDWR | os.O_CLOEXEC)
         try:
             return fcntl.ioctl(control, _LOOP_CTL_GET_FREE)

@@ -25,13 +25,16 @@ log = logging.getLogger(__name__)
 
 _UNREAD_BYTES = 256 << 10  # above this, processes wait before writing more
 _HELD_BACK_BYTES = 8 << 20  # per buffered stage; above this, the oldest output is dropped
-_KEPT_MESSAGES = 10_000  # of a quiet build
+_KEPT_MESSAGES = 10_000  # retained in case a quiet build fails
 _LEFT_OUT = progress.UserNotice("[some output was omitted]\n")
 _EVENT_BYTES = 256  # overhead counted per event
 
 
 class ClassicProgress:
-    """See progress.BuildEmit. With `quiet`, events are only shown if the build fails."""
+    """Queues a build's events as classic messages (progress.BuildEmit).
+
+    With `quiet`, events are shown only if the build fails.
+    """
 
     def __init__(self, *, quiet: bool) -> None:
         self._renderer = EventRenderer()
@@ -42,7 +45,7 @@ class ClassicProgress:
         self._pace = ReaderPace()
         self._unread_bytes = 0
         self._is_leaving_out = False
-        self._begun = False  # something was read
+        self._begun = False  # a message was read
         self._ended = False
         self._stages: deque[StageMessages] = deque()  # the first stage is being displayed
 
@@ -50,7 +53,8 @@ class ClassicProgress:
         self.tell(self._renderer, event)
 
     def stage(self, index: int) -> "StageMessages":
-        """See progress.BuildEmit."""
+        """Return the event receiver for a new stage, which is displayed after all earlier stages.
+        """
         stage = StageMessages(self)
         self._stages.append(stage)
         if len(self._stages) == 1:
@@ -58,7 +62,7 @@ class ClassicProgress:
         return stage
 
     def tell(self, renderer: EventRenderer, event: progress.Event) -> None:
-        """Render an event for the reader; programs' output is left out while it has stalled."""
+        """Render and queue an event; process output is dropped while the reader is stalled."""
         if isinstance(event, progress.ProgramOutput):
             was_leaving_out, self._is_leaving_out = self._is_leaving_out, self._pace.is_stalled
             if self._is_leaving_out:
@@ -83,13 +87,13 @@ class ClassicProgress:
         await self._pace.wait_while(lambda: self._unread_bytes > _UNREAD_BYTES)
 
     def put(self, message: Message) -> None:
-        """Queue an object for the reader, even of a quiet build."""
+        """Queue a message for the reader, even in a quiet build."""
         self._items.append(message)
         self._unread_bytes += _weigh(message)
         self._changed.set()
 
     def fail(self, error: SampanError) -> None:
-        """Queue the held-back output of the failed stage, and then the failure."""
+        """Queue the buffered output of failed stages and of a quiet build, then the error."""
         for stage in self._stages:
             if stage.failed:
                 stage.begin_turn()
@@ -101,7 +105,7 @@ class ClassicProgress:
 
     @property
     def has_begun(self) -> bool:
-        """Return whether a failure can no longer become an HTTP status."""
+        """Whether there is output, so that a failure can no longer become an HTTP status."""
         there = self._begun or self._items or self._kept
         return bool(there) or any(stage.waits for stage in self._stages)
 
@@ -110,7 +114,7 @@ class ClassicProgress:
         self._changed.set()
 
     async def items(self) -> AsyncIterator[Message]:
-        """Yield the queued objects until the build ends."""
+        """Yield the queued messages until `close` is called."""
         while True:
             while self._items:
                 self._begun = True
@@ -149,7 +153,7 @@ class StageMessages:
 
     @property
     def waits(self) -> bool:
-        """Return whether the stage has failed and still has buffered events."""
+        """Whether the stage has failed and still has buffered events."""
         return self.failed and bool(self._held)
 
     async def ready(self) -> None:
@@ -158,7 +162,8 @@ class StageMessages:
             await self._owner.ready()
 
     def _hold_back(self, event: progress.Event) -> None:
-        """Keep an event until the stage's turn, dropping the oldest output beyond a limit."""
+        """Buffer an event until the stage is displayed, dropping the oldest output over the limit.
+        """
         self._held.append(event)
         if isinstance(event, progress.ProgramOutput):
             self._held_bytes += _EVENT_BYTES + len(event.data)

@@ -1,6 +1,6 @@
-"""Containers for several programs, each with its own streams (executor.HeldContainer).
+"""Containers for several processes, each with its own streams (executor.HeldContainer).
 
-    <exec root>/build/tasks/<id>/    the folder of its monitor, see runtime/monitor/main.py
+    <exec root>/build/tasks/<id>/    the monitor's directory, see runtime/monitor/main.py
 
 As in ordinary containers, the first process is a task whose terminal, streams and exit code are
 managed by a monitor. Later processes are execs. The monitor survives a daemon crash, so `end_left`
@@ -39,7 +39,7 @@ class ContainerEnded(Conflict):
 
 
 class HeldTasks(Collaborator, kw_only=True):
-    """`root` is <exec root>/build/tasks."""
+    """The monitored tasks of build containers. `root` is <exec root>/build/tasks."""
 
     tasks: TaskService
     runtime: OciRuntime
@@ -47,7 +47,7 @@ class HeldTasks(Collaborator, kw_only=True):
     root: Path
 
     def spec(self, identifier: str, bundle: Path, **more: Any) -> ContainerTaskSpec:
-        """Return a task's spec; `more` are further fields of it."""
+        """Return a task's spec, with `fields` as additional fields."""
         return ContainerTaskSpec(
             id=identifier,
             bundle=bundle,
@@ -69,7 +69,10 @@ class HeldTasks(Collaborator, kw_only=True):
 
 
 class MonitoredContainer(Collaborator):
-    """See executor.HeldContainer. `step` has the settings that its programs share."""
+    """A build container that runs under a monitor (executor.HeldContainer).
+
+    `step` has the settings that its processes share.
+    """
 
     held: HeldTasks
     write_bundle: Callable[[ExecStep], Path]  # replaces the bundle; blocks
@@ -84,7 +87,7 @@ class MonitoredContainer(Collaborator):
     async def start(self, step: ExecStep, *, stdin: bool) -> HeldProgram:
         """Start the container's first process, or an exec if it is already running.
 
-        Raises Cancelled after `close`, and ContainerEnded if the first process has exited.
+        Raises Cancelled after `close`, and GatewayContainerExited if the first process has exited.
         """
         step = replace(
             self.step,
@@ -105,7 +108,7 @@ class MonitoredContainer(Collaborator):
         return await self._join(self._task, step, stdin=stdin)
 
     async def _begin(self, step: ExecStep, *, stdin: bool) -> HeldProgram:
-        """Start the container's first program, as a task."""
+        """Write the bundle and start the container's first process; remove the task on failure."""
         bundle = await self.held.workers.run(self.write_bundle, step)
         spec = self.held.spec(
             step.id,
@@ -143,7 +146,7 @@ class MonitoredContainer(Collaborator):
         return wait_for_it
 
     async def _join(self, task: ContainerTask, step: ExecStep, *, stdin: bool) -> HeldProgram:
-        """Start a further program, as an exec."""
+        """Start an additional process as an exec. Raises GatewayContainerExited."""
         process = await self.held.workers.run(self.describe_process, step)
         spec = ExecSpec(
             id=random_id(),
@@ -162,14 +165,14 @@ class MonitoredContainer(Collaborator):
     async def close(self) -> None:
         """Stop the container and reject new processes. Idempotent."""
         self._ended = self._closed = True
-        async with self._lock:  # a program may be about to begin
+        async with self._lock:  # the first process may be starting
             task, self._task = self._task, None
             if task is not None:
                 await task.end()
 
 
 class _Program:
-    """See executor.HeldProgram."""
+    """A running task or exec with its streams (executor.HeldProgram)."""
 
     def __init__(
         self,
@@ -185,7 +188,7 @@ class _Program:
         self._frames = None if terminal else Demultiplexer()
 
     async def output(self) -> AsyncIterator[tuple[bytes, bool]]:
-        """Yield the program's output as (chunk, whether it is from stderr)."""
+        """Yield the output as (chunk, is_stderr), and close the stream at EOF."""
         while data := await self._stream.read():
             if self._frames is None:
                 yield data, False

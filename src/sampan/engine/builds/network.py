@@ -1,4 +1,4 @@
-"""The network of one build: a sandbox that its RUN steps share, made when the first of them runs.
+"""The network of one build: a sandbox that its RUN steps share, created when the first step runs.
 
 The modes are those of `--network`. "" and `default` use the bridge, or only loopback if the engine
 has no bridge. `none` has only loopback, `host` uses no sandbox, and `container:NAME` joins that
@@ -37,7 +37,7 @@ _SHARED = "container:"
 _SHARED_FILES = ("hosts", "resolv.conf")
 _FILE_BYTES = 1 << 20
 
-FindProcess = Callable[[str], int]  # of a running container, by its name
+FindProcess = Callable[[str], int]  # takes a running container's name
 
 
 def make_finder(registry: ContainerRegistry) -> FindProcess:
@@ -59,7 +59,7 @@ class StepNetwork(Struct, frozen=True):
 
 
 class BuildNetwork:
-    """The network of one build. `make` creates its namespace; `close` removes it."""
+    """The network of one build. `make_netns` creates its namespace; `close` removes it."""
 
     def __init__(
         self,
@@ -78,15 +78,15 @@ class BuildNetwork:
         self._lock = asyncio.Lock()
 
     async def join(self, own: str = "") -> StepNetwork:
-        """Return the network of a step; the first call makes the sandbox that all steps share.
+        """Return the network of a step; the first call creates the sandbox that all steps share.
 
-        `own` is "none" or "host" for a step outside the build's network. Raises NoSuchNetwork, and
-        the failures of `find_process`.
+        `step_mode` is "none" or "host" for a step outside the build's network. Raises
+        NoSuchNetwork, and the failures of `find_process`.
         """
         if own == HOST:
             return StepNetwork(HOST)
         if own == NONE:
-            return StepNetwork("")  # the runtime makes a namespace of the step's own: loopback only
+            return StepNetwork("")  # the runtime creates a loopback-only namespace
         async with self._lock:
             if self._joined is None:
                 self._joined = await self._join()
@@ -134,6 +134,7 @@ class BuildNetwork:
         except NoSuchNetwork:
             if self._mode != BRIDGE:
                 raise
+        # Set first, so that `close` also removes a partly created sandbox.
         self._begun = True
         path = await self._networks.create_sandbox(self._sandbox_id, make=self._make)
         if network is None:

@@ -82,7 +82,7 @@ class UrlDownloader:
 
         if self._policy is not None:
             await self._policy.check_repository(url, learn)
-        if learned:  # a branch may have moved since
+        if learned:  # pin the commit that the policy checked: the branch may have moved
             checksum = checksum or learned[-1]
         return await self._clones.clone(url, keep_git_dir=keep_git_dir, checksum=checksum)
 

@@ -109,6 +109,7 @@ def _parse_host(query: Query) -> HostSettings:
 
 
 def _parse_tags(query: Query) -> tuple[Reference, ...]:
+    """Return the distinct `t` values, defaulting to `latest`. Raises InvalidArgument."""
     tags: dict[str, Reference] = {}
     for text in query.get("t", ()):
         if not text:
@@ -139,7 +140,7 @@ def _parse_number(query: Query, name: str) -> int:
 
 
 def _decode_json(query: Query, name: str, what: str, kind: Any) -> Any:
-    """Decode a parameter's JSON as `kind`; return None if it is absent or null."""
+    """Decode a JSON parameter; None if it is absent or null. Raises UnreadableParameter."""
     text = _get_text(query, name)
     if not text:
         return None

@@ -1,6 +1,6 @@
 """The source policy interface, which allows or denies images, downloads and repositories.
 
-Each source is checked before the build uses it. The `learn` callback fetches metadata such as a
+Each source is checked before the build uses it. The `resolve` callback fetches metadata such as a
 digest. It is called only if the decision needs it, and possibly more than once.
 """
 
@@ -28,7 +28,8 @@ class ImageFacts(Struct, frozen=True):
 
 
 class SourcePolicy(Protocol):
-    """All methods raise SourceDenied, and Unsupported for facts that can't be found here."""
+    """All methods raise SourceDenied, and Unsupported for metadata that this engine can't provide.
+    """
 
     async def check_image(
         self,
@@ -36,13 +37,13 @@ class SourcePolicy(Protocol):
         platform: Platform | None,
         learn: Callable[[], Awaitable[ImageFacts]],
     ) -> Reference:
-        """Check an image, and return the name to use: another one if the policy pins it."""
+        """Check an image, and return the reference to use, which differs if the policy pins it."""
         ...
 
     async def check_file(self, url: str, learn: Callable[[], Awaitable[str]]) -> None:
-        """Check a download; `learn` returns the digest of its content."""
+        """Check a download; `resolve` returns the digest of its content."""
         ...
 
     async def check_repository(self, url: GitUrl, learn: Callable[[], Awaitable[str]]) -> None:
-        """Check a repository; `learn` returns its commit."""
+        """Check a repository; `resolve` returns its commit."""
         ...

@@ -1,4 +1,4 @@
-"""Passes a build step's output on, and connects a frontend's standard input and output."""
+"""Forwards a build step's output, and connects a frontend's stdin and stdout."""
 
 import asyncio
 from asyncio.subprocess import Process
@@ -11,7 +11,7 @@ _KEPT_S = 0.05
 
 
 async def _converse(talk: Talk, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-    """Run `talk` on a program's stdout and stdin, then close its stdin."""
+    """Run the handler on a process's stdout and stdin, then close its stdin."""
     try:
         await talk(reader, writer)
     finally:
@@ -35,7 +35,7 @@ class OutputPump:
     async def end(self) -> int:
         """Forward the output and return the exit status.
 
-        If the process started successfully, call `release` afterwards.
+        If the process started successfully, call `flush` afterwards.
         """
         process = self._process
         assert process.stdout is not None
@@ -56,7 +56,7 @@ class OutputPump:
             self._kept = b""
 
     async def _pump(self, stream: asyncio.StreamReader, *, is_stderr: bool) -> None:
-        """Pass a stream on; hold first stderr back briefly, as it may be the runtime's."""
+        """Forward a stream; delay the first stderr output, which may be a runtime error."""
         while data := await stream.read(_CHUNK):
             if is_stderr and not self._written:
                 self._kept += data
@@ -70,7 +70,7 @@ class OutputPump:
             self._written = True
 
     async def _is_ending_soon(self) -> bool:
-        """Wait a short while for the process, and tell whether it has ended."""
+        """Return whether the process exits within `_STDERR_DELAY_S`."""
         try:
             async with asyncio.timeout(_KEPT_S):
                 await self._process.wait()

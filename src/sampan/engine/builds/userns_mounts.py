@@ -18,7 +18,7 @@ from sampan.linux.userns import UserNamespace
 
 
 class ShownFiles:
-    """Makes and removes the mounts of steps. All methods block."""
+    """Creates and removes the mounts of steps. All methods block."""
 
     def __init__(self, root: Path, userns: UserNamespace) -> None:
         self._root = root

@@ -1,11 +1,11 @@
 """Hooks through which a feature takes part in creating, starting and stopping containers.
 
-The wiring hands the features to the core, which knows none of them (daemon/containers.py). A
-feature overrides the steps that it needs:
+daemon/containers.py passes the features to the core, which depends on none of them. A feature
+overrides the hooks that it needs:
 
-    create    adapt -> admit
-    start     claim -> (root, volumes, networks with `list_port_requests`) -> acquire
-    end       release, also after a start that failed at any step
+    create    adapt_request -> admit
+    start     claim -> (rootfs, volumes, networks with `list_port_requests`) -> acquire
+    exit      release, also after a start that failed at any step
 """
 
 from collections.abc import Sequence
@@ -22,14 +22,14 @@ from sampan.wire.containers import CreateRequest
 
 
 class RunSetting(Struct, frozen=True):
-    """The mounts of a run that is about to begin, and its endpoint for published ports."""
+    """The mounts of a run that is about to start, and its endpoint for published ports."""
 
     mounts: tuple[MountPoint, ...]
     outward: SandboxEndpoint | None
 
 
 class ContainerFeature(ContainerVerb):
-    """The base of all features. A step that raises refuses the creation or the start."""
+    """The base of all features. A hook that raises rejects the creation or the start."""
 
     async def adapt(self, request: CreateRequest) -> tuple[CreateRequest, list[str]]:
         """Return the request, modified as the feature requires, and warnings."""
@@ -43,14 +43,14 @@ class ContainerFeature(ContainerVerb):
         *,
         is_restored: bool,
     ) -> tuple[Container, list[str]]:
-        """Check a planned container; return its record, and the warnings that still hold."""
+        """Check a planned container; return its record, and the updated warnings."""
         return container, warnings
 
     async def check_template(self, request: CreateRequest) -> None:
-        """Check a request from which containers will be made later, as a job's runs are."""
+        """Validate a request from which containers will be created later, such as a job's runs."""
 
     def claim(self, container: Container) -> None:
-        """Reserve what no other container may have while this one runs."""
+        """Reserve the resources that the container needs exclusively while it runs."""
 
     def list_port_requests(self, container: Container) -> list[PortRequest]:
         """Return the ports to publish in addition to the user's."""

@@ -15,7 +15,7 @@ JOB_LABEL = "com.docker.job.id"
 PROJECT_LABEL = f"{COMPOSE}project"
 SERVICE_LABEL = f"{COMPOSE}service"
 TRIAL_NAME = "sampan-restore-test"  # name prefix of everything that a restore test creates
-INTERIM_NAME = compile_late(r"^[0-9a-f]{12}_")  # as Compose names a replacement
+INTERIM_NAME = compile_late(r"^[0-9a-f]{12}_")  # Compose's temporary name for a replacement
 
 _ONE_OFF_LABEL = f"{COMPOSE}oneoff"
 _SWARM_SERVICE_LABEL = "com.docker.swarm.service.name"
@@ -25,8 +25,8 @@ class ContainerKind(Struct, frozen=True):
     """One row of the table of kinds."""
 
     name: str
-    is_saved: bool  # backups have its definition, and the engine may stop it and start it again
-    are_data_saved: bool  # backups have its volumes and bind mounts
+    is_saved: bool  # backups include its definition; the engine may stop and restart it
+    are_data_saved: bool  # backups include its volumes and bind mounts
     is_trashed: bool  # a client's removal moves it to the trash
     is_updated: bool  # an update may replace it
     is_alerted: bool  # its failure is reported as a problem
@@ -66,7 +66,7 @@ def choose_kind(
 def name_service(labels: Mapping[str, str], name: str) -> str:
     """Return the key that a container shares with its replicas and its replacements.
 
-    That is `PROJECT/SERVICE`, `job NAME`, the name of a swarm's service, or else its own name.
+    That is `PROJECT/SERVICE`, `job NAME`, the name of a swarm service, or else its own name.
     """
     kind = choose_kind(labels)
     if kind is JOB_RUN:

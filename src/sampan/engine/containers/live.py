@@ -49,7 +49,7 @@ class LiveContainers:
     def __init__(self) -> None:
         self.starts = Starts()
         self.tasks: dict[ContainerId, ContainerTask] = {}
-        # Awaited before a run gets a signal that is meant to end it; they must not raise.
+        # Awaited before a run gets a signal that is meant to stop it; they must not raise.
         self.stop_observers: list[Callable[[ContainerId], Awaitable[None]]] = []
         # Awaited before a client's `stop`, `kill` or `rm` acts; they must not raise.
         self.stop_request_observers: list[Callable[[ContainerId], Awaitable[None]]] = []
@@ -98,12 +98,12 @@ class LiveContainers:
         return _add_waiter(self._removals, identifier)
 
     def tell_exit(self, identifier: ContainerId, outcome: WaitOutcome) -> None:
-        """Give the outcome to everyone who waits for the container's exit."""
+        """Resolve the container's exit waiters and attached clients with the outcome."""
         _resolve_waiters(self._exits, identifier, outcome)
         _resolve_waiters(self._attached, identifier, outcome)
 
     def tell_removal(self, identifier: ContainerId, outcome: WaitOutcome) -> None:
-        """End all waits for the container's removal, and for an exit that won't come."""
+        """Resolve the container's removal waiters, and its exit waiters too."""
         self.tell_exit(identifier, outcome)
         _resolve_waiters(self._removals, identifier, outcome)
 
@@ -129,14 +129,14 @@ def _resolve_waiters(waiters: _Waiters, identifier: ContainerId, outcome: WaitOu
 
 
 class Background:
-    """Owner of the engine's own asyncio tasks: watchers, restart timers, late cleaning."""
+    """Owner of the engine's own asyncio tasks: watchers, restart timers and deferred cleanup."""
 
     def __init__(self) -> None:
         self._tasks: set[asyncio.Task[None]] = set()
         self._finishing: set[asyncio.Task[Any]] = set()
 
     def spawn(self, work: Coroutine[Any, Any, None], *, what: str) -> asyncio.Task[None]:
-        """Run `work` until it ends or `aclose`; a failure is logged, with `what` it was."""
+        """Run `work` in a task that `aclose` cancels; a failure is logged with the label `what`."""
         task = asyncio.get_running_loop().create_task(_log_failure(work, what), name=what)
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
@@ -150,7 +150,7 @@ class Background:
         return await asyncio.shield(task)
 
     async def aclose(self) -> None:
-        """Wait for tasks started by `finish`, then cancel and await those started by `spawn`."""
+        """Wait for `run_to_completion` tasks, then cancel and await those started by `spawn`."""
         while self._finishing or self._tasks:
             finishing = list(self._finishing)
             await asyncio.gather(*finishing, return_exceptions=True)

@@ -35,7 +35,7 @@ class ContainerPaths(Struct, frozen=True):
 
     @property
     def homes(self) -> Path:
-        """Return the directory that holds each container's persistent directory."""
+        """The parent of all containers' persistent directories."""
         return _join(self.data_root, "containers")
 
     @property
@@ -55,7 +55,7 @@ class ContainerPaths(Struct, frozen=True):
         return _join(self.exec_root, "images")
 
     def image_mount(self, identifier: ContainerId, number: int) -> Path:
-        """Return the mount point of the image that is the container's mount `number`."""
+        """Return the mount point of the image that is the container's mount at `index`."""
         return self.image_mounts / identifier / str(number)
 
     def home(self, identifier: ContainerId) -> Path:
@@ -87,7 +87,7 @@ class ContainerPaths(Struct, frozen=True):
         """Return the cgroup for the next start; a running task may have another."""
         if self.by_systemd and not parent:
             parent = scopes.DEFAULT_SLICE
-        # Netdata and others know containers by `docker/ID` in the path
+        # Netdata and other tools recognize containers by `docker/ID` in the path.
         return self.step_cgroup(identifier, parent or f"{self.cgroup_parent}/docker")
 
     def step_cgroup(self, name: str, parent: str) -> str:

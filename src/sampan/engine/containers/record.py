@@ -4,8 +4,8 @@ A record changes only by pure functions `Container -> Container` that `Container
 applies; the task, waiters and attached clients are in `live.py`.
 
 `config` and `host` are the client's request, completed with the image's config and the engine's
-defaults, because inspect must return them. The status is derived from facts (`runtime.state` has
-the diagram), so it can't disagree with them.
+defaults, because inspect must return them. The status is derived from the state's fields
+(`runtime.state` has the diagram), so it can't disagree with them.
 
 The stored document is the JSON of this record; `version` names its layout.
 """
@@ -85,7 +85,10 @@ class RunState(Struct, frozen=True):
 
     @property
     def running(self) -> bool:
-        """True also between two runs of a restart policy: clients may stop it, not remove it."""
+        """Whether the container has a process, or is between two runs of a restart policy.
+
+        In both cases clients may stop the container, but not remove it.
+        """
         return self.pid > 0 or self.restarting
 
     @property
@@ -104,11 +107,13 @@ class RunState(Struct, frozen=True):
 class MountPoint(Struct, frozen=True):
     """One resolved mount of `-v`, `--mount`, `--volumes-from` or an image's VOLUME.
 
-    `source` is a host path (empty for tmpfs), `name` a volume's name. `mode` is what inspect
-    shows. `copy_up`: a volume that is empty gets the image's content. `create_source`: `-v` makes
-    a missing host directory. `own`: made for this container, so `rm -v` may remove it.
-    `options` are further mount options (tmpfs size and mode). `read_only_below`: a read-only bind
-    is so for the mounts below its source too. `image_id` and `chain_id`: of an image's files.
+    - `source` is a host path (empty for tmpfs), and `name` is a volume's name.
+    - `mode` is what inspect shows; `options` are further mount options (tmpfs size and mode).
+    - `copy_up`: an empty volume is populated with the image's content.
+    - `create_source`: a missing host directory is created, as with `-v`.
+    - `own`: the volume is anonymous, so `rm -v` may remove it.
+    - `read_only_below`: a read-only bind is also read-only for its submounts.
+    - `image_id` and `chain_id` identify the files of an image mount.
     """
 
     type: str
@@ -128,7 +133,7 @@ class MountPoint(Struct, frozen=True):
     options: tuple[str, ...] = ()
     image_id: str = ""
     chain_id: str = ""
-    asked_source: str = ""  # the name of dockerd's socket, where ours stands in for it
+    asked_source: str = ""  # the requested Docker socket path, if ours replaces it
 
 
 class NetworkMembership(Struct, frozen=True):
@@ -140,7 +145,7 @@ class NetworkMembership(Struct, frozen=True):
 
 
 class ContainerLink(Struct, frozen=True):
-    """`--link`: the container linked to, and the name under which it's known here."""
+    """A `--link`: the target container and its alias in the linking container."""
 
     container_id: ContainerId
     alias: str
@@ -212,7 +217,7 @@ class Container(Struct, frozen=True):
     request: CreateRequest | None = None  # kept only for automatic updates, which repeat it
     share: NetworkShare | None = None
     succession: ReplacementState | None = None
-    lineage: str = ""  # outside of projects: the key of the history that an update has passed on
+    lineage: str = ""  # outside of projects: the history key inherited through updates
     is_socket_checked: bool = False  # False: predates the restricted socket checks, or is exempt
     mounted_files: tuple[str, ...] = ()  # the bind sources that were files at the last start
     version: int = VERSION
@@ -323,7 +328,7 @@ def _from_text(kind: type, value: Any) -> Any:
     raise NotImplementedError(f"{kind} in a container document")
 
 
-# --- changes of the state: each is one edge of the diagram above ----------------------------------
+# --- changes of the state: each is one edge of the diagram in runtime.state -----------------------
 
 
 def mark_started(
@@ -340,7 +345,7 @@ def mark_started(
     by_user: bool,
     mounted_files: tuple[str, ...] = (),
 ) -> Container:
-    """Return the record of a container that runs now.
+    """Return the record of a container that has just started.
 
     A stop that was requested while a policy restarted the container stays requested.
     """
@@ -365,7 +370,7 @@ def mark_started(
 
 
 def mark_start_failed(container: Container, *, error: str, exit_code: int) -> Container:
-    """Record a failed start: the status stays created or exited, and restarting ends."""
+    """Record a failed start: the status remains created or exited, and restarting stops."""
     state = replace(
         container.state,
         pid=0,
@@ -400,7 +405,7 @@ def mark_exited(
 
 
 def mark_restarting(container: Container, *, at_boot: bool = False, attempts: int = 0) -> Container:
-    """Mark the container as restarting, unless a user stopped it and this is no boot.
+    """Mark the container as restarting, unless a user stopped it; `at_boot` overrides that.
 
     Failed `attempts` count as restarts.
     """

@@ -2,7 +2,7 @@
 
 Records are read from memory and changed by `update`, which commits the new record to the metadata
 database before anyone sees it. `lock` is the lifecycle lock of one container: held over a whole
-start, exit, removal or rename, never while waiting for a process to end. Single changes need no
+start, exit, removal or rename, never while waiting for a process to exit. Single changes need no
 lock: `update` applies them to the newest record, one after the other.
 
 A name belongs to its container from `reserve` (before the container is committed) to `remove`.
@@ -30,7 +30,7 @@ from sampan.store.metadata import Documents
 
 log = logging.getLogger(__name__)
 
-KIND = "container"  # of the documents
+KIND = "container"  # in the metadata database
 PATIENCE_S = 30.0
 
 _CREATED = attrgetter("created_ns")
@@ -85,6 +85,7 @@ class ContainerRegistry:
         self._writes = KeyedLocks()
 
     async def load(self) -> None:
+        """Load all records from the database. Raises Unsupported for a newer record format."""
         for _, body in await self._workers.run(self._documents.all):
             container = record.decode(body)
             self._records[container.id] = container
@@ -157,7 +158,7 @@ class ContainerRegistry:
     async def lock_in_time(
         self, identifier: ContainerId, limit_s: float = PATIENCE_S
     ) -> AsyncIterator[None]:
-        """Hold the lifecycle lock; raise Busy if acquiring it takes longer than `limit_s`."""
+        """Hold the lifecycle lock; raise ContainerBusy if it isn't acquired within `timeout_s`."""
         async with AsyncExitStack() as held:
             try:
                 await held.enter_async_context(self._lifecycle.hold(identifier, limit_s))
@@ -187,7 +188,10 @@ class ContainerRegistry:
         return changed
 
     async def exchange(self, *changes: tuple[ContainerId, Edit]) -> Containers:
-        """Change containers that pass names among themselves, with one commit."""
+        """Apply changes to containers that swap names, in one commit; return the new records.
+
+        Raises NoSuchContainer.
+        """
         async with AsyncExitStack() as held:
             for identifier, _ in changes:
                 await held.enter_async_context(self._locking_record(identifier))
@@ -237,7 +241,10 @@ class ContainerRegistry:
             self._leaving.discard(identifier)
 
     async def remove(self, identifier: ContainerId) -> None:
-        """Forget the container and its name: the commit point of a removal."""
+        """Delete the record and free its name: the commit point of a removal.
+
+        Raises NoSuchContainer.
+        """
         async with self._locking_record(identifier) as present:
             await self._workers.run(self._documents.remove, identifier)
             del self._records[identifier]
@@ -247,7 +254,7 @@ class ContainerRegistry:
 
     @asynccontextmanager
     async def _locking_record(self, identifier: ContainerId) -> AsyncIterator[Container]:
-        """Hold the container's write lock and yield its record; raise if it is gone."""
+        """Hold the container's write lock and yield its record. Raises NoSuchContainer."""
         async with self._writes.hold(identifier):
             if identifier not in self._records:
                 raise NoSuchContainer(identifier)
@@ -269,7 +276,8 @@ class ContainerRegistry:
     def claimed(self) -> "set[str]":
         """Return the snapshots that gc must keep. May be called from any thread.
 
-        These are the containers' own, also of those being made, and the layers of image mounts.
+        These are the containers' snapshots, including those of containers being created, and the
+        layers of image mounts.
         """
         records = list(self._records.values())
         chains = {
@@ -292,14 +300,14 @@ class ContainerRegistry:
 
     @contextmanager
     def coming(self, container: Container) -> Iterator[None]:
-        """Count a container among its image's users while it is being made."""
+        """Count a container among its image's users while it is being created."""
         self._coming[container.id] = container
         try:
             yield
         finally:
             del self._coming[container.id]
 
-    # --- questions of other use cases -------------------------------------------------------------
+    # --- queries for other components -------------------------------------------------------------
 
     def volumes_in_use(self) -> VolumeUsers:
         """Map each volume's name to the containers that mount it, running or not."""
@@ -329,14 +337,14 @@ class ContainerRegistry:
         return [container for container in self._records.values() if container.links]
 
     def using_image(self, image_id: str) -> Containers:
-        """Return the containers that were made from the image or mount it."""
+        """Return the containers that use or mount the image, including those being created."""
         user_ids = self._map_image_users().get(image_id, ())
         users = {new.id: new for new in self._coming.values() if new.image_id == image_id}
         users |= {identifier: self._records[identifier] for identifier in user_ids}
         return sorted(users.values(), key=_CREATED)
 
     def list_images(self) -> set[str]:
-        """Return the ids of the images that containers were made from or mount."""
+        """Return the ids of the images that containers were created from or mount."""
         return set(self._map_image_users())
 
     def _map_image_users(self) -> dict[str, set[ContainerId]]:

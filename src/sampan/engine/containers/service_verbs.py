@@ -6,8 +6,8 @@ either refers to both. Outside an update, each operation acts on the one contain
     stop, kill, rm    stop both, and cancel the update
     pause, signals    go to the running containers; the update waits during a pause
     update, connect   change both
-    start             has nothing to do
-    restart           waits for the update's end
+    start             does nothing
+    restart           waits for the update to finish
 """
 
 import signal
@@ -35,7 +35,7 @@ from sampan.runtime.signals import parse_signal
 from sampan.wire.container_views import UpdateRequest
 from sampan.wire.containers import EndpointSettings
 
-Halves = list[Container]  # the listed container, then its hidden counterparts
+Halves = list[Container]  # the visible container, then its hidden counterparts
 
 
 class ServiceVerbs(ContainerVerb, kw_only=True):
@@ -66,7 +66,7 @@ class ServiceVerbs(ContainerVerb, kw_only=True):
 
         await self._announce_request(text)
         if len(halves := self._list_halves(text)) == 1:
-            if halves[0].state.status == "exited":  # a crash is no problem once its owner says so
+            if halves[0].state.status == "exited":  # a stop acknowledges a crash
                 await self.registry.update_anyway(halves[0].id, _mark_ended_on_request)
             await self.stopper.stop(text, timeout_s, signal_name)
             if not (halves := await self._list_late_halves(halves[0])):
@@ -108,20 +108,23 @@ class ServiceVerbs(ContainerVerb, kw_only=True):
             with suppress(NotModified, NotFound):
                 await self.stop(named.id, 0, "KILL")
         elif named.succession and named.part.role == AFTER and named.state.pid:
-            await self.stopper.end_by_force(named.id)  # its record says who else has written
+            await self.stopper.end_by_force(named.id)  # the revert needs its record of writers
             return await self.live.starts.until(lambda: named.id not in self.registry, PATIENCE_S)
         return False
 
     async def pause(self, text: str) -> None:
+        """Pause the container; during an update, pause its serving containers."""
         for half in await self._list_serving(text):
             await self.pauser.pause(half.id)
 
     async def unpause(self, text: str) -> None:
+        """Unpause the container, and its hidden counterpart if that is paused."""
         paused: list[str] = [half.id for half in self._list_halves(text) if half.state.paused]
         for identifier in paused or [text]:
             await self.pauser.unpause(identifier)
 
     async def update(self, text: str, request: UpdateRequest) -> Sequence[str]:
+        """Apply `docker update` to the container and its successor; return the warnings."""
         listed, *hidden = _drop_retired(self._list_halves(text))
         for half in hidden:
             with suppress(NotFound):
@@ -129,6 +132,7 @@ class ServiceVerbs(ContainerVerb, kw_only=True):
         return await self.updater.update(listed.id, request)
 
     async def connect(self, network: str, text: str, settings: EndpointSettings | None) -> None:
+        """Connect the container and its successor, after any start-first overlap has ended."""
         listed, *hidden = _drop_retired(await self._settle(text, _runs_alone))
         await self.connections.connect(network, listed.id, settings)
         for half in hidden:
@@ -136,6 +140,7 @@ class ServiceVerbs(ContainerVerb, kw_only=True):
                 await self.connections.connect(network, half.id, settings)
 
     async def disconnect(self, network: str, text: str, *, force: bool) -> None:
+        """Disconnect the container and its successor, after any start-first overlap has ended."""
         halves = await self._settle(text, _runs_alone) if self.registry.find(text) else []
         await self.connections.disconnect(network, halves[0].id if halves else text, force=force)
         for half in _drop_retired(halves[1:]):
@@ -214,5 +219,5 @@ def _serves(half: Container) -> bool:
 
 
 def _runs_alone(halves: Halves) -> bool:
-    """Return whether the old and new container cannot hold one alias or address at once."""
+    """Return whether no start-first update runs the old and new container at the same time."""
     return not any(half.succession and half.succession.is_beside for half in halves)

@@ -1,4 +1,4 @@
-"""The occasions on which the engine asks for a diagnosis (engine/diagnosis). Pure."""
+"""The symptoms for which the engine requests a diagnosis (engine/diagnosis). Pure."""
 
 from enum import Enum, auto
 
@@ -9,11 +9,11 @@ from sampan.engine.containers.record import RunState
 
 class SymptomKind(Enum):
     START_FAILED = auto()
-    EXITED = auto()  # with an error status, and nobody had asked it to stop
-    NOT_READY = auto()  # it runs, but an update has given up waiting for it
+    EXITED = auto()  # with a nonzero status, without a stop request
+    NOT_READY = auto()  # running, but an update's readiness wait timed out
     EXEC_FAILED = auto()
-    STOP_TIMED_OUT = auto()  # it still runs, and is about to be killed
-    NONE = auto()  # it runs, and a user has asked about it
+    STOP_TIMED_OUT = auto()  # still running, and about to be killed
+    NONE = auto()  # running, and a user has requested a diagnosis
 
 
 class Symptom(Struct, frozen=True):
@@ -27,7 +27,10 @@ class Symptom(Struct, frozen=True):
 
 
 def find_symptom(state: RunState, if_running: SymptomKind) -> Symptom | None:
-    """Return the symptom that a container's state shows; None if it was stopped or has finished."""
+    """Return the symptom that a container's state shows; `running_kind` if it is running.
+
+    Returns None if it is paused, exited successfully, was stopped by a user or was OOM-killed.
+    """
     if state.pid:
         return None if state.paused else Symptom(if_running)
     if not state.exit_code or state.manually_stopped or state.oom_killed:

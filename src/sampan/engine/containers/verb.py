@@ -23,7 +23,7 @@ class Shared(TypedDict):
 
 
 class ContainerVerb(Collaborator, kw_only=True):
-    """Base class of container operations, with the fields of `Shared`."""
+    """Base class of container operations, with the fields of `OperationDependencies`."""
 
     registry: ContainerRegistry
     live: LiveContainers
@@ -34,12 +34,12 @@ class ContainerVerb(Collaborator, kw_only=True):
     workers: Workers
 
     def publish(self, container: Container | None, action: str, **extra: str) -> None:
-        """Publish an event of the container; nothing for None, a container that was removed."""
+        """Publish an event of the container; do nothing for None (a removed container)."""
         if container is not None:
             attributes = make_event_attributes(container, **extra)
             self.events.publish("container", action, container.id, attributes, container=container)
 
     def note(self, container: Container | None, action: str, **facts: str) -> None:
-        """Tell the recorder a fact about the container, which no client gets as an event."""
+        """Report a note about the container to the recorder only; clients get no event."""
         if container is not None:
             self.events.note("container", action, container.id, container, **facts)

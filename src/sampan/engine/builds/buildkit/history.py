@@ -1,7 +1,7 @@
 """Records of finished builds, for `docker buildx history`: request, outcome and log.
 
-    <root>/<key>/record       a HistoryRecord; comes last, so that what has none is garbage
-    <root>/<key>/<digest>     blobs that it names: the log, what was wrong, attestations
+    <root>/<key>/record       a HistoryRecord; written last, so a directory without it is garbage
+    <root>/<key>/<digest>     blobs that the record refers to: log, error, attestations
 
 The newest records and all pinned records are retained. A build that is running when the daemon
 crashes leaves no record.
@@ -42,7 +42,7 @@ KEPT = 50
 _RECORD = "record"
 _DIGEST = re.compile(r"sha256:[0-9a-f]{64}")
 _LENGTH_BYTES = 4
-_UNREAD_EVENTS = 1000  # a listener that is so far behind misses further ones
+_UNREAD_EVENTS = 1000  # a listener with a full queue misses further events
 
 log = logging.getLogger(__name__)
 
@@ -62,7 +62,10 @@ class EndedBuild(Struct, frozen=True, kw_only=True):
 
 
 class BuildHistory:
-    """The records below `root`. `clean` and `blob` block; the rest runs on the event loop."""
+    """The build records below `root`.
+
+    `remove_incomplete` and `find_blob` block; the other methods run on the event loop.
+    """
 
     def __init__(self, root: Path, workers: Workers) -> None:
         self._root = root
@@ -79,14 +82,21 @@ class BuildHistory:
                 shutil.rmtree(folder, ignore_errors=True)
 
     def begin(self, record: HistoryRecord) -> None:
-        """Note that a build has begun; set the record's start time and hide its passwords."""
+        """Track a running build and notify listeners.
+
+        Sets the start time in `record` and redacts its credentials.
+        """
         record.CreatedAt = timestamp(gotime.now_ns())
         _hide_secrets(record)
         self._running[record.Ref] = record
         self._notify(HistoryEventType.STARTED, record)
 
     async def end(self, ended: EndedBuild) -> None:
-        """Store a finished build and drop the oldest ones. A failure to write is only logged."""
+        """Store a finished build, drop the oldest records, and notify listeners.
+
+        Sets the completion time in the record and redacts its credentials. A write failure is only
+        logged.
+        """
         record = ended.record
         record.CompletedAt = timestamp(gotime.now_ns())
         _hide_secrets(record)
@@ -105,7 +115,7 @@ class BuildHistory:
         """Yield events for running builds, then for finished builds, newest first.
 
         `reference` selects one build, `active` omits finished builds, and `limit` caps their
-        number. With `stays`, continue yielding new events until closed.
+        number. With `follow`, continue yielding new events until closed.
         """
         queue = asyncio.Queue[HistoryEvent](_UNREAD_EVENTS)
         self._listeners.add(queue)
@@ -128,14 +138,14 @@ class BuildHistory:
             self._listeners.discard(queue)
 
     async def remove(self, reference: str) -> None:
-        """Remove a build's record and log. Raises NoRecord."""
+        """Remove a build's record and log, and notify listeners. Raises BuildRecordNotFound."""
         async with self._saving:
             record = await self._workers.run(self._read, self._locate(reference))
             await self._workers.run(shutil.rmtree, self._locate(reference), ignore_errors=True)
         self._notify(HistoryEventType.DELETED, record)
 
     async def pin(self, reference: str, *, pinned: bool) -> None:
-        """Pin or unpin a record; a pinned record never expires. Raises NoRecord."""
+        """Pin or unpin a record; a pinned record never expires. Raises BuildRecordNotFound."""
         folder = self._locate(reference)
         async with self._saving:
             record = replace(await self._workers.run(self._read, folder), pinned=pinned)
@@ -150,7 +160,7 @@ class BuildHistory:
         return await self._workers.run(_read_log, folder / record.logs.digest)
 
     def blob(self, digest: str) -> Path | None:
-        """Return the path of a blob that some record names, or None. Blocks."""
+        """Return the path of a blob in any record, or None. Blocks."""
         if not _DIGEST.fullmatch(digest):
             return None
         return next(iter(list(self._root.glob(f"*/{digest}"))), None)
@@ -168,7 +178,11 @@ class BuildHistory:
     # --- in a worker ------------------------------------------------------------------------
 
     def _save(self, ended: EndedBuild) -> None:
-        """Store an ended build's record, log, error and attestations; trim old records."""
+        """Write a finished build's record, log, error and attestations; trim old records.
+
+        Replaces an existing record with the same reference. Adds descriptors and counts to the
+        record.
+        """
         record = ended.record
         folder = self._locate(ended.record.Ref)
         shutil.rmtree(folder, ignore_errors=True)
@@ -196,6 +210,7 @@ class BuildHistory:
                     shutil.rmtree(folder, ignore_errors=True)
 
     def _list(self) -> list[HistoryRecord]:
+        """Return all readable records, newest first."""
         records = []
         for folder in self._root.iterdir():
             with suppress(NoRecord):
@@ -203,6 +218,7 @@ class BuildHistory:
         return sorted(records, key=_get_start, reverse=True)
 
     def _read(self, folder: Path) -> HistoryRecord:
+        """Read a record. Raises BuildRecordNotFound if it is missing or corrupt."""
         try:
             return decode(HistoryRecord, (folder / _RECORD).read_bytes())
         except (OSError, BadMessage) as error:
@@ -210,7 +226,7 @@ class BuildHistory:
 
 
 def _hide_secrets(record: HistoryRecord) -> None:
-    """Hide passwords in the record's attributes, such as in a context's URL."""
+    """Redact credentials in the record's attributes in place, such as in a context's URL."""
     given = record.FrontendAttrs
     record.FrontendAttrs = {name: hide_credentials(value) for name, value in given.items()}
 

@@ -1,7 +1,7 @@
-"""One piece of work within a build: a Dockerfile, a definition, a container, a scan.
+"""A job is one unit of work within a build: a Dockerfile, a definition, a container or a scan.
 
-A job has a scratch directory and the client's secrets, ssh agents, passwords and policy. A request
-without a session (a program that only posts its context) has none of the latter.
+A job has a scratch directory and the client's secrets, SSH agents, registry credentials and source
+policy. A request without a session (a client that only posts its context) has only the directory.
 """
 
 from collections.abc import AsyncIterator, Sequence
@@ -95,7 +95,7 @@ class BuildJob(Collaborator, kw_only=True):
         return self.stack.enter_context(tree), name
 
     async def import_caches(self, wanted: Sequence[CacheOption]) -> list[ImportedCache]:
-        """Read the caches of --cache-from; warn of each that can't be read."""
+        """Read the --cache-from caches; skip an unreadable cache with a warning."""
         warn = self.call.vertices.warn
         stores = make_store_finder(self.sessions, self.call, self.builds.workers)
         return await self.builds.caches.sources(wanted, self.credentials, warn, stores)
@@ -125,7 +125,7 @@ class BuildJob(Collaborator, kw_only=True):
             answers.update(answer)
             if (
                 answer and sum(export.kind == LOCAL for export in call.exports) > 1
-            ):  # BuildKit has one
+            ):  # BuildKit reports only one cache manifest
                 answers[f"cache.manifest:{target.get('dest')}"] = answer["cache.manifest"]
         return answers
 
@@ -136,7 +136,8 @@ class BuildJobs(Struct, frozen=True):
 
     @asynccontextmanager
     async def open(self, call: BuildCall) -> AsyncIterator[BuildJob]:
-        """Begin a job; at its end close the sockets of agents and remove its directory."""
+        """Yield a new job; on exit, close its SSH agent sockets and remove its scratch directory.
+        """
         async with self.builds.scratch_directory() as scratch, AsyncExitStack() as stack:
             lent = ClientSecrets()
             policy = None

@@ -1,14 +1,14 @@
-"""POST /build?version=2: how docker CLIs before 23 ask for BuildKit.
+"""POST /build?version=2: how docker CLIs before version 23 request a BuildKit build.
 
     POST /session                             the client's files, as with any BuildKit client
     POST /build?version=2&session=S&...       the request; remote=client-session
         {"id": "moby.buildkit.trace", "aux": "<StatusResponse, base64>"}  ...
         {"id": "moby.image.id", "aux": {"ID": "sha256:..."}}
     POST /build?version=2&buildid=upload-request:B   a context from standard input; the request
-                                              of build B says remote=upload-request then
-    POST /build/cancel?id=B                   ends it
+                                              of build B then has remote=upload-request
+    POST /build/cancel?id=B                   cancels the build
 
-Programs without a session post the context with the request itself, as to the classic builder.
+Clients without a session send the context as the request body, as with the classic builder.
 
 The query is that of the classic builder; here it becomes the attributes of the frontend.
 """
@@ -48,7 +48,7 @@ class LegacyBuilds:
     async def build(
         self, query: Query, body: AsyncIterator[bytes]
     ) -> AsyncIterator[dict[str, Any]]:
-        """Run the build and yield its progress objects, or take the upload for another request.
+        """Run the build and yield its progress objects, or accept another build's context upload.
 
         An invalid request raises before the first object; a build failure is yielded last.
         """
@@ -146,6 +146,7 @@ class _Output(msgspec.Struct, frozen=True):
 
 
 def _parse_outputs(text: str) -> list[Exporter]:
+    """Parse the JSON `outputs` parameter into exporters. Raises InvalidArgument."""
     if not text:
         return []
     try:

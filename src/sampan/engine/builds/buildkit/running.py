@@ -32,7 +32,7 @@ Arguments = ParamSpec("Arguments")
 Done = TypeVar("Done")
 
 WAIT_S = 10.0
-REMEMBERED = 16  # ended builds
+REMEMBERED = 16  # retained for late watchers
 
 
 class NoBuild(NotFound):
@@ -55,10 +55,10 @@ class RunningBuild:
         self.vertices = Vertices(self.log, request.Ref)
         self.uploads: SessionUploads | None = None
         self.inputs: Mapping[str, Definition] = request.FrontendInputs
-        self.is_frontend = False  # in a container
+        self.is_frontend = False  # true for the child build of a containerized frontend
         self.space = ""  # private cache namespace, which a frontend cannot override
         self.results: dict[str, FrontendResult] = {}
-        self.sources: dict[str, Definition] = {}  # that were only fetched
+        self.sources: dict[str, Definition] = {}  # sources that were fetched but not solved
         self.trees: dict[str, FileTree] = {}  # result files opened for the client
         self.containers: dict[str, ContainerSlot] = {}
         self.left: LeftSteps | None = None  # failed steps, for containers; None if not retained
@@ -69,12 +69,15 @@ class RunningBuild:
         )
         self.work: set[asyncio.Task[Any]] = set()  # cancelled when the build ends
         self.ended = False
-        self.attributes: dict[str, str] = {}  # of the frontend that ran last
+        self.attributes: dict[str, str] = {}  # options of the frontend that ran last
         self.limits: dict[str, str] = {}  # set by the client; a frontend cannot override them
-        self.facts: BuildFacts | None = None  # of what is exported
+        self.facts: BuildFacts | None = None  # provenance data of the exported result
 
     def for_frontend(self, inputs: Mapping[str, Definition]) -> Self:
-        """Return the build of a frontend in a container, within this build's rights and limits."""
+        """Return a child build for a containerized frontend.
+
+        The child shares this build's session, progress, entitlements and resource limits.
+        """
         own = type(self)(SolveRequest(Session=self.session, SourcePolicySession=self.policy))
         own.entitlements, own.name, own.imports = self.entitlements, self.name, self.imports
         own.log, own.vertices = self.log, self.vertices
@@ -115,7 +118,10 @@ class RunningBuild:
         *args: Arguments.args,
         **kwargs: Arguments.kwargs,
     ) -> Done:
-        """Run `work` in a task owned by the build. Raises CallFailed if the build ends first."""
+        """Run `function` in a task owned by the build.
+
+        Raises CallFailed if the build ends first.
+        """
         if self.ended:
             raise failure(Code.CANCELLED, "the build has ended")
         task = asyncio.ensure_future(work(*args, **kwargs))
@@ -132,7 +138,10 @@ class RunningBuild:
             raise
 
     async def end(self) -> None:
-        """Cancel the build's tasks, and release everything that it holds."""
+        """Cancel the build's tasks, wait for them, and release its resources.
+
+        Also closes the status log, unless this is a child build, which shares its parent's log.
+        """
         self.ended = True
         tasks = list(self.work)
         for task in tasks:
@@ -149,7 +158,7 @@ class RunningBuild:
 
 
 class RunningBuilds:
-    """The running builds and the latest ended ones, in memory."""
+    """The running builds and the most recently finished builds, in memory."""
 
     def __init__(self) -> None:
         self._builds: OrderedDict[str, RunningBuild] = OrderedDict()
@@ -159,7 +168,10 @@ class RunningBuilds:
         return reference in self._builds
 
     async def begin(self, request: SolveRequest) -> RunningBuild:
-        """Register a new build. Raises InvalidArgument if its reference is empty or in use."""
+        """Register a new build, and evict the oldest finished builds beyond the limit.
+
+        Raises InvalidArgument if the reference is empty or belongs to a running build.
+        """
         known = self._builds.get(request.Ref)
         if not request.Ref or (known is not None and not known.ended):
             raise InvalidArgument(f"build {request.Ref!r} already exists or has no name")
@@ -177,7 +189,10 @@ class RunningBuilds:
     async def below(
         self, build: RunningBuild, inputs: Mapping[str, Definition]
     ) -> AsyncIterator[tuple[str, RunningBuild]]:
-        """Register a build for a frontend within `build`; yield its reference and the build."""
+        """Register a child build for a frontend, and yield its reference and the child.
+
+        The child is unregistered and closed on exit.
+        """
         reference = f"frontend-{random_id()}"
         own = build.for_frontend(inputs)
         self._builds[reference] = own
@@ -188,7 +203,7 @@ class RunningBuilds:
             await own.end()
 
     async def get(self, reference: str) -> RunningBuild:
-        """Return a build, waiting up to `WAIT_S` for it to be registered. Raises NoBuild."""
+        """Return a build, waiting up to `REGISTER_TIMEOUT_S` for it. Raises NoSuchRunningBuild."""
         try:
             async with asyncio.timeout(WAIT_S), self._changed:
                 await self._changed.wait_for(lambda: reference in self._builds)
@@ -203,5 +218,5 @@ def _find_name(request: SolveRequest) -> str:
     text = next(filter(None, names), "")
     try:
         return parse_reference(text).name if text else ""
-    except InvalidArgument:  # refused when the image is to be named
+    except InvalidArgument:  # rejected later, when the image is tagged
         return text

@@ -2,10 +2,10 @@
 
 A client may name a frontend with its request, or drive the build itself:
 
-    Solve(ref)              -> a build is there and waits
+    Solve(ref)              -> registers the build and waits
     Frontend(ref, options)  -> the frontend builds; its result gets an id
-    Return(ref, result id)  -> Solve goes on: exports that result and answers
-    Status(ref)             -> progress, from before to after all of that
+    Return(ref, result id)  -> Solve exports that result and responds
+    Status(ref)             -> streams progress throughout
 
 The build ends when Solve does: if the caller disconnects, the frontends are cancelled and awaited.
 Recent builds are retained for late watchers. bridge.py handles the calls in between.
@@ -96,7 +96,7 @@ class Solves(Collaborator, kw_only=True):
     def _list_attestations(
         self, reference: str, facts: BuildFacts | None
     ) -> list[tuple[str, dict[str, str], bytes]]:
-        """Return the provenance that the history keeps of each build."""
+        """Return the provenance attestation to store in the build history, if there is one."""
         if facts is None:
             return []
         kind, predicate = make_provenance(facts, reference=reference, digests={})
@@ -105,6 +105,11 @@ class Solves(Collaborator, kw_only=True):
     async def _build_and_export(
         self, build: RunningBuild, request: SolveRequest
     ) -> Mapping[str, str]:
+        """Validate the request, obtain the result, and export its caches and images.
+
+        Without a frontend or definition in the request, waits for the client's Return call. A
+        result without an image returns only its metadata.
+        """
         exporters = list_exporters(request)  # validate before building
         try:
             check_grants(request.Entitlements, self.bridge.allowed)

@@ -1,8 +1,8 @@
 """A build's progress: a log in memory, which any number of watchers read from its start.
 
 The newest updates are retained for clients that subscribe late. While a watcher is far behind,
-`ready` blocks the processes that produce output. With no watcher or a stalled watcher, the oldest
-updates are dropped. The limits count bytes of process output.
+`wait_for_readers` blocks the processes that produce output. With no watcher or a stalled watcher,
+the oldest updates are dropped. The limits count bytes of process output.
 """
 
 import asyncio
@@ -34,7 +34,7 @@ class StatusLog:
 
     def __init__(self) -> None:
         self._updates: deque[tuple[StatusResponse, int]] = deque()  # with their sizes
-        self._first = 0  # the number of the oldest that is kept
+        self._first = 0  # index of the oldest retained update
         self._kept_bytes = 0
         self._written_bytes = 0
         self._readers: set[_Reader] = set()
@@ -57,6 +57,7 @@ class StatusLog:
         return [update for update, _ in self._updates]
 
     def end(self) -> None:
+        """Mark the log as complete; watchers return after reading the remaining updates."""
         self._ended = True
         self._wake()
 
@@ -66,7 +67,7 @@ class StatusLog:
             await reader.pace.wait_while(partial(self._is_behind, reader))
 
     async def watch(self) -> AsyncIterator[StatusResponse]:
-        """Yield all kept updates, then new ones, until the build ends."""
+        """Yield all retained updates, then new ones, until the build ends."""
         reader = _Reader(self._first, self._written_bytes - self._kept_bytes)
         self._readers.add(reader)
         try:
@@ -89,7 +90,7 @@ class StatusLog:
             reader.pace.note_read()
 
     def _is_behind(self, reader: _Reader) -> bool:
-        """Tell whether an active reader has too many bytes of the log still to read."""
+        """Return whether an active reader has more than `MAX_UNREAD_BYTES` left to read."""
         return reader in self._readers and self._written_bytes - reader.offset > BEHIND_BYTES
 
     def _wake(self) -> None:

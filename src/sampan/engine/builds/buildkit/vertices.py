@@ -3,7 +3,7 @@
 A vertex is one progress line: a step that produces files, or an internal operation such as
 `[internal] load build context`. Its digest only has to be stable across updates. Builder events
 (builder/progress.py) are ordered within a stage, and stages run concurrently. Operations outside a
-stage use `begin`.
+stage use `start_vertex`.
 """
 
 import hashlib
@@ -38,7 +38,7 @@ def _read_clock() -> Timestamp:
 
 
 class VertexProgress:
-    """One vertex that has begun. `done`, `fail` or leaving its context ends it, once."""
+    """A started vertex. `complete`, `fail` or leaving its context finishes it, only once."""
 
     def __init__(self, log: StatusLog, digest: str, name: str, inputs: list[str]) -> None:
         self.digest = digest
@@ -70,7 +70,7 @@ class VertexProgress:
         self._end(message)
 
     def repeat_end(self) -> None:
-        """Send the vertex's end again: Compose prints a warning only when its vertex changes."""
+        """Resend a finished vertex: Compose prints a warning only when its vertex changes."""
         if self._ended:
             self._publish(completed=_read_clock(), error=self._error)
 
@@ -130,7 +130,10 @@ class VertexProgress:
 
 
 class Vertices:
-    """See progress.BuildEmit. `reference` is the build's own; it keeps digests of builds apart."""
+    """Converts a build's progress events to vertices (progress.BuildEmit).
+
+    `reference` is the build's id; it makes vertex digests unique across builds.
+    """
 
     def __init__(self, log: StatusLog, reference: str) -> None:
         self.explain = False
@@ -140,13 +143,13 @@ class Vertices:
         self._own = StageVertices(self)
         self._all = [self._own]
         self.last: VertexProgress | None = None  # the vertex that gets warnings
-        self.where: SourceRange | None = None  # the instruction that is being done, or failed
+        self.where: SourceRange | None = None  # the running or failed instruction
         self.failed = False
         self.source: SourceInfo | None = None  # the Dockerfile
-        self.platform = ""  # that is being built, if there are several
+        self.platform = ""  # the current platform of a multi-platform build
 
     def begin(self, name: str, inputs: list[str] | None = None, digest: str = "") -> VertexProgress:
-        """Show a new vertex, and return it."""
+        """Create a vertex, publish its start, and return it."""
         self._count += 1
         unique = f"{self._reference}\0{self._count}\0{name}".encode()
         digest = digest or f"sha256:{hashlib.sha256(unique).hexdigest()}"
@@ -179,7 +182,7 @@ class Vertices:
         self.warn(text, where=warning.where, detail=warning.detail, url=make_rule_url(warning.rule))
 
     def add_warning(self, warning: VertexWarning) -> None:
-        """Pass a frontend's warning on as it is."""
+        """Add a warning to the status log unchanged."""
         self._log.add(StatusResponse(warnings=[warning]))
 
     def warn(
@@ -190,6 +193,7 @@ class Vertices:
         detail: str = "",
         url: str = "",
     ) -> None:
+        """Add a warning to the latest vertex, and resend that vertex if it has finished."""
         ranges = []
         if where is not None:
             ranges = [Range(Position(where.first_line), Position(where.last_line))]
@@ -208,7 +212,7 @@ class Vertices:
 
 
 class StageVertices:
-    """The steps of one stage, one after the other. See progress.Emit."""
+    """Converts the events of one stage's sequential steps to vertices (progress.Emit)."""
 
     def __init__(self, owner: Vertices) -> None:
         self._owner = owner
@@ -243,7 +247,7 @@ class StageVertices:
             self._step = None
 
     def _start(self, event: progress.StepStarted) -> None:
-        """End the current step and begin the vertex of the step that the event announces."""
+        """Finish the current step, and start a vertex for the new step if it has a prefix."""
         self._finish()
         self._where = event.where
         if not self._owner.failed:
@@ -263,7 +267,7 @@ class StageVertices:
             self._step = None
 
     def _note_failure(self, event: progress.StepFailed) -> None:
-        """Note the failed line. The vertex ends later, with the build's message."""
+        """Record the first failed instruction. The vertex fails later, with the build's error."""
         if event.cancelled:
             self._cancelled = True
         elif not self._owner.failed:

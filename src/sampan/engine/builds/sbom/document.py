@@ -62,5 +62,5 @@ def make_document(name: str, scanned: ScannedPackages) -> dict[str, object]:
 
 
 def _relate(element_id: str, kind: str, other: str) -> dict[str, str]:
-    """Build an SPDX relationship of type `kind` from element `element_id` to `other`."""
+    """Build an SPDX relationship of type `kind` from element `element_id` to `related_id`."""
     return {"spdxElementId": element_id, "relationshipType": kind, "relatedSpdxElement": other}

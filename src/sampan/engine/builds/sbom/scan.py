@@ -1,7 +1,7 @@
-"""Looks for packages in a file system; nothing in it is run.
+"""Scans a file system for packages, without executing anything in it.
 
-`python -m` of this module is the reader's process (lib/concurrency/reader_process.py); its argument
-is the root.
+`python -m` runs this module as a reader subprocess (lib/concurrency/reader_process.py), with the
+root directory as its argument.
 """
 
 import sys

@@ -1,20 +1,20 @@
 """Data claims: the locks that an operation takes before it copies or replaces user data.
 
     claim     taken by                              containers with write access
-    read      an update's snapshot                  keep running
-    copy      `volume snapshot`, `clone`, `export`  keep running; a second copy is refused
-    still     a backup, `--pause`, `commit`         are frozen (freeze.py)
-    alone     a revert, a rollback, a restore       must be stopped; every other claim is excluded
+    READ      an update's snapshot                  keep running
+    COPY      `volume snapshot`, `clone`, `export`  keep running; a second copy is refused
+    STILL     a backup, `--pause`, `commit`         are frozen (freeze.py)
+    ALONE     a revert, a rollback, a restore       must be stopped; every other claim is excluded
     watch     an uncommitted stop-first update      run, and are recorded as writers
 
-Starts, execs, updates and restart policies call `admit`, which waits while a `still` or `alone`
-claim covers the container. Claims are lost when the daemon exits. A watch is stored in the new
+Starts, execs, updates and restart policies call `admit`, which waits while a STILL or ALONE claim
+covers the container. Claims are lost when the daemon exits. A watch is stored in the new
 container's record, so it lasts as long as the update.
 
 Data that an unfinished restore has yet to write is `unrestored`. That state can last for hours, and
 across reboots, so a start on such data is refused instead of waiting.
 
-A `place` is a volume or a bind mount source. Use this module on the event loop only.
+A source is a volume or a bind mount source. Use this module on the event loop only.
 """
 
 import asyncio
@@ -60,6 +60,7 @@ class DataClaim(Struct, eq=False):
     purpose: str
     places: Sequence[DataPlace]
     containers: Collection[str] = ()  # IDs of containers covered regardless of their mounts
+    # Whether the claim also covers containers that mount the data read-only.
     by_readers: bool = False
     despite: Collection[str] = ()  # IDs of containers whose updates are not waited for
     holder: object = field(default_factory=asyncio.current_task)
@@ -134,7 +135,7 @@ class DataClaims(Collaborator, kw_only=True):
     async def read(self, places: Sequence[DataPlace]) -> AsyncIterator[None]:
         """Prevent the data from being replaced during the block.
 
-        Waits up to UPDATE_ENDS_S for an exclusive claim to end, then raises DataClaimed.
+        Waits up to `CLAIM_TIMEOUT_S` for an exclusive claim to end, then raises DataClaimed.
         """
         claim = DataClaim(ClaimMode.READ, "copied", places)
         await self._await_turn(claim, UPDATE_ENDS_S)
@@ -162,9 +163,9 @@ class DataClaims(Collaborator, kw_only=True):
     ) -> AsyncIterator[Hold]:
         """Freeze the data's writers and `containers` during the block, and delay their starts.
 
-        First waits for their starts, stops and updates (except updates of `despite`), so an update
-        must not freeze its own containers. Raises Conflict if the wait exceeds `patience_s`, and
-        Unsupported if the engine cannot pause containers.
+        First waits for their starts, stops and updates (except those of `ignored_updates`), so an
+        update must not freeze its own containers. Raises Conflict if the wait exceeds `timeout_s`,
+        and Unsupported if the engine cannot pause containers.
         """
         claim = DataClaim(ClaimMode.STILL, "copied", places, containers, despite=despite)
         self._waiting.append(claim.holder)
@@ -182,9 +183,9 @@ class DataClaims(Collaborator, kw_only=True):
     async def hold_intact(
         self, places: Sequence[DataPlace], despite: Collection[str] = ()
     ) -> AsyncIterator[None]:
-        """Freeze the writers like `hold_still`, and verify afterwards that they stayed frozen.
+        """Freeze the writers like `freeze_writers`, and verify afterwards that they stayed frozen.
 
-        Raises HoldOvertaken if a writer was stopped, and Conflict if one could not be paused.
+        Raises HoldInterrupted if a writer was stopped, and Conflict if one could not be paused.
         """
         async with self.hold_still(places, despite=despite) as hold:
             yield
@@ -203,21 +204,25 @@ class DataClaims(Collaborator, kw_only=True):
     ) -> AsyncIterator[None]:
         """Hold exclusive access to the data: its users cannot start during the block.
 
-        `own` has the IDs of containers that the caller stops itself; they cannot start either. If
-        the caller `swaps` directories, read-only users must be stopped too. Raises DataInUse if
-        another container uses the data, and DataClaimed if a conflicting claim outlasts
-        `patience_s`.
+        `excluded_ids` are the containers that the caller stops itself; they cannot start either.
+        With `swaps_directories`, read-only users must be stopped too. Raises DataInUse if another
+        container uses the data, and DataClaimed if a conflicting claim outlasts `timeout_s`.
         """
         claim = DataClaim(ClaimMode.ALONE, purpose, places, own, by_readers=swaps)
         await self._await_turn(claim, patience_s)
         with self._granted(claim):
+            # Check after registering the claim, so that no user can start after the check.
             await self.check_unused(places, own=own, swaps=swaps)
             yield
 
     async def check_unused(
         self, places: Sequence[DataPlace], *, own: Collection[str] = (), swaps: bool = True
     ) -> None:
-        """Raise DataInUse if `be_alone` would do so now."""
+        """Raise DataInUse if active containers other than `excluded_ids` may write to the data.
+
+        With `swaps_directories`, read-only users count too. Containers whose restart is waiting for
+        a restore do not count.
+        """
         for place in places:
             users = await self.users.list_users([place], by_readers=swaps, but=own)
             if users := [user for user in users if not self._is_awaiting_restore(user)]:
@@ -230,7 +235,7 @@ class DataClaims(Collaborator, kw_only=True):
                 raise DataHeldOpen(place, holder)
 
     async def _await_turn(self, claim: DataClaim, patience_s: float) -> None:
-        """Wait until the claim can be granted; raise Conflict after `patience_s`.
+        """Wait until the claim can be granted; raise Conflict after `timeout_s`.
 
         No other task runs between the last check and the return.
         """
@@ -297,7 +302,7 @@ class DataClaims(Collaborator, kw_only=True):
         Refreshes the cached mounts of a stopped container. No other task runs between the last
         check and the return.
         """
-        if container.mounts and not container.state.pid:  # claims look the running ones up
+        if container.mounts and not container.state.pid:  # claims resolve running containers
             await self.users.look_up(container)
         if self.is_barred(container):
             await self.starts.until(lambda: not self.is_barred(container))
@@ -326,6 +331,7 @@ class DataClaims(Collaborator, kw_only=True):
         return None
 
     def _check_restored(self, container: Container) -> None:
+        """Raise DataNotRestored if the container is stopped and mounts unrestored data."""
         if not container.state.pid and (data := self._find_unrestored(container)):
             raise DataNotRestored(data)
 
@@ -372,10 +378,10 @@ class DataClaims(Collaborator, kw_only=True):
     async def admit_stop(
         self, container: Container, ended: asyncio.Future[Any], *, is_kill: bool
     ) -> None:
-        """Make sure that the container is thawed for a stop; delay new freezes until `ended`.
+        """Ensure that the container is thawed for a stop; delay new freezes until `stop_done`.
 
-        A stop waits up to STOP_WAITS_S for a current freeze to end; a kill does not wait. The
-        container is then thawed, and the hold is marked as broken.
+        A stop waits up to `STOP_THAW_TIMEOUT_S` for a current freeze to end; a kill does not wait.
+        The container is then thawed, and the hold is marked as broken.
         """
         self._stops[ended] = container.id
         ended.add_done_callback(self._stops.pop)
@@ -395,6 +401,7 @@ def make_claims(
 
 
 def _add_writers(writers: dict[str, str], successor: Container) -> Container:
+    """Return the successor with `writers` added, if it tracks writers; existing entries win."""
     part = successor.succession
     if part is None or part.other_writers is None:
         return successor

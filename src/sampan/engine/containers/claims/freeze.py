@@ -68,7 +68,7 @@ class Freezes:
         return any(hold.select(container) for hold in self._holds)
 
     async def let_go(self, container: Container) -> None:
-        """Thaw a container that has to end, and mark its holds as broken."""
+        """Thaw a container that has to stop, and mark its holds as broken."""
         async with self._turn:
             for hold in self._holds:
                 if container.id in hold.pids:
@@ -77,6 +77,7 @@ class Freezes:
             await self._thaw(container.id)
 
     async def _freeze(self, hold: Hold) -> None:
+        """Record the selected running containers in `hold`, and freeze those not yet paused."""
         async with self._turn:
             for chosen in list(filter(hold.select, self._registry.list_all())):
                 async with self._registry.lock_in_time(chosen.id):
@@ -99,7 +100,7 @@ class Freezes:
         except (Conflict, Unavailable):
             try:
                 async with asyncio.timeout(1):
-                    await task.wait()  # it has just ended, and writes no more
+                    await task.wait()  # it has just exited, so it writes no more
             except TimeoutError:
                 hold.broken = f"{container.name} couldn't be paused"
 
@@ -117,9 +118,10 @@ class Freezes:
                 self.count += 1
 
     async def _thaw(self, identifier: ContainerId) -> None:
+        """Resume a frozen container and clear its `frozen` flag; ignore one that has exited."""
         if identifier in self._frozen:
             self._frozen.remove(identifier)
-            with suppress(Conflict, Unavailable, KeyError):  # it has ended
+            with suppress(Conflict, Unavailable, KeyError):  # the container has exited
                 await self._tasks[identifier].resume()
             with suppress(NotFound):
                 await self._registry.update_anyway(

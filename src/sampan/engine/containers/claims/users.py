@@ -1,4 +1,4 @@
-"""Find the containers that use a volume or bind mount source (a `place`).
+"""Find the containers that use a volume or bind mount source.
 
 A container uses the data if one of its mounts resolves to the same directory, a parent or a
 subdirectory, through any volume, path or symlink. Mounts are resolved at each start, so the result
@@ -38,10 +38,10 @@ Uses = Sequence[PlaceUse]
 
 
 def is_touched(places: Iterable[DataPlace], uses: Uses, *, by_readers: bool = False) -> bool:
-    """Return whether the mounts may write to one of `places`.
+    """Return whether the mounts may write to one of `sources`.
 
-    `by_readers` also counts read-only mounts of a place or of a path inside it, which would keep
-    showing the old files if the directory were swapped.
+    `include_readers` also counts read-only mounts of a source or of a path inside it, which would
+    keep showing the old files if the directory were swapped.
     """
     return any(
         place.overlaps(use.place) if use.is_writable else by_readers and place.holds(use.place.path)
@@ -58,7 +58,7 @@ class DataUsers(Collaborator, kw_only=True):
     _uses: dict[ContainerId, Uses] = field(default_factory=dict)
     _updated: set[ContainerId] = field(default_factory=set)  # also before their successors exist
 
-    # --- a container's places ---------------------------------------------------------------------
+    # --- a container's mounts ---------------------------------------------------------------------
 
     async def locate(self, *, volume: str = "", path: str = "") -> DataPlace | None:
         """Resolve a volume, or else a host path; return None for a socket.
@@ -101,7 +101,7 @@ class DataUsers(Collaborator, kw_only=True):
         return await self.look_up(container)
 
     def recall(self, container: Container) -> Uses:
-        """Return a container's mounts as they were last looked up."""
+        """Return a container's cached mounts; empty if they have not been resolved."""
         return self._uses.get(container.id, ())
 
     def forget(self, container: Container) -> None:
@@ -123,12 +123,12 @@ class DataUsers(Collaborator, kw_only=True):
         is_ours_touched = is_touched([use.place for use in ours], theirs)
         return is_ours_touched or is_touched([use.place for use in theirs], ours)
 
-    # --- a place's containers ---------------------------------------------------------------------
+    # --- a source's users -------------------------------------------------------------------------
 
     async def list_users(
         self, places: Collection[DataPlace], *, by_readers: bool = False, but: Collection[str] = ()
     ) -> list[Container]:
-        """Return the active containers that may write to the data, except the IDs in `but`."""
+        """Return the active containers that may write to the data, except `excluded_ids`."""
         await self.catch_up()
         return [
             container
@@ -146,7 +146,7 @@ class DataUsers(Collaborator, kw_only=True):
         ]
 
     async def find_host_writer(self, place: DataPlace) -> str:
-        """Return a process that has a file of the place open for writing, or "".
+        """Return a process that has a file of the source open for writing, or "".
 
         Call after stopping its containers. Other clients of a file server cannot be detected.
         """
@@ -178,7 +178,8 @@ class DataUsers(Collaborator, kw_only=True):
 
     @contextmanager
     def updating(self, container: Container) -> Iterator[None]:
-        """Count a container as being updated during the block."""
+        """Count a container as being updated during the block, and wake waiting tasks afterwards.
+        """
         self._updated.add(container.id)
         try:
             yield
@@ -189,7 +190,7 @@ class DataUsers(Collaborator, kw_only=True):
     def list_updated(self, *, with_drain: bool = False) -> set[ContainerId]:
         """Return the IDs of the old and new containers of uncommitted updates.
 
-        `with_drain` includes committed updates whose old container still exists.
+        `include_draining` includes committed updates whose old container still exists.
         """
         updated = set(self._updated)
         for half in self.registry.list_halves():

@@ -66,7 +66,7 @@ class PlannedContainer(Struct, frozen=True):
     container: Container
     mounts: Sequence[MountPlan]
     warnings: Sequence[str]
-    fill: Callable[[Path], None] | None = None  # writes into its root before the commit; blocks
+    fill: Callable[[Path], None] | None = None  # populates the rootfs before the commit; blocks
 
 
 # Cache of image lookups by name and platform, shared by the requests of one batch.
@@ -84,8 +84,8 @@ class Creator(ContainerVerb, kw_only=True):
     facts: HostLimits
     runtimes: Runtimes
     defaults: Defaults
-    hostname: str  # the host's own
-    warm_up: Callable[[], None]  # clients start what they create, some milliseconds later
+    hostname: str  # the host's name
+    warm_up: Callable[[], None]  # prepares for the start that usually follows a create
     remapping: Remapping = NO_REMAPPING
 
     async def create(
@@ -116,11 +116,11 @@ class Creator(ContainerVerb, kw_only=True):
         images: FoundImages | None = None,
         is_restored: bool = False,
     ) -> PlannedContainer:
-        """Check a request and complete it from the image and the defaults; change nothing.
+        """Validate a request and complete it from the image and the defaults; create nothing.
 
-        `read_only_below`: a read-only bind covers the mounts below its source, too. `is_restored`:
-        the container has existed before. Raises NoSuchImage, InvalidArgument and the errors of
-        volumes and networks.
+        With `recursive_read_only`, a read-only bind also covers its submounts. `is_restored` means
+        that the container has existed before. `images` caches image lookups and is updated. Raises
+        NoSuchImage, InvalidArgument and the errors of volumes and networks.
         """
         identifier = ContainerId(random_id())
         wanted_name = check_name(name) if name else ""
@@ -164,7 +164,7 @@ class Creator(ContainerVerb, kw_only=True):
                 held.enter_context(self.registry.reserved(name, plan.container.id))
                 containers.append(replace(plan.container, name=name))
                 held.enter_context(self.registry.coming(containers[-1]))
-            if self.registry.image_removal.locked():  # it may not have seen these containers
+            if self.registry.image_removal.locked():  # wait: it may have missed these containers
                 async with self.registry.image_removal:
                     pass
             await self._make(containers, planned, held)
@@ -177,7 +177,7 @@ class Creator(ContainerVerb, kw_only=True):
         image = self.images.resolve(name, platform)
         return image, _warn_of_platform(image, is_asked=platform is not None)
 
-    # --- everything that can be known beforehand --------------------------------------------------
+    # --- validation and planning ------------------------------------------------------------------
 
     async def _resolve(
         self, identifier: ContainerId, request: CreateRequest, image: Image | None
@@ -227,7 +227,10 @@ class Creator(ContainerVerb, kw_only=True):
     def _settle_binds(
         self, plans: Sequence[MountPlan], read_only_below: bool
     ) -> tuple[list[MountPlan], list[str]]:
-        """Check the binds' sources and choose their propagation; also return warnings. Blocks."""
+        """Resolve bind sources and propagation; return the plans and warnings. Blocks.
+
+        Raises NoBindSource if a required source is missing, and the errors of `HostBinds.resolve`.
+        """
         binds = []
         warnings = []
         for plan in plans:
@@ -267,14 +270,17 @@ class Creator(ContainerVerb, kw_only=True):
         return replace(host, **changes)
 
     def _get_mounts(self, name: str) -> Sequence[MountPoint]:
-        """Return the mounts of the named container, for `--volumes-from`."""
+        """Return a container's mounts for `--volumes-from`. Raises InvalidArgument if missing."""
         try:
             return self.registry.get(name).mounts
         except NoSuchContainer as error:
             raise InvalidArgument(error.message) from error
 
     def _resolve_links(self, host: HostSettings) -> tuple[ContainerLink, ...]:
-        """Resolve `--link` on the default bridge; user-defined networks resolve links by DNS."""
+        """Resolve `--link` on the default bridge; user-defined networks resolve links by DNS.
+
+        Raises InvalidArgument if a target is missing or uses the host network.
+        """
         if host.NetworkMode not in {BRIDGE, HOST, NONE}:
             return ()
         links = []
@@ -293,7 +299,7 @@ class Creator(ContainerVerb, kw_only=True):
             links.append(ContainerLink(target.id, alias))
         return tuple(links)
 
-    # --- making -----------------------------------------------------------------------------------
+    # --- creation ---------------------------------------------------------------------------------
 
     async def _make(
         self,
@@ -301,7 +307,11 @@ class Creator(ContainerVerb, kw_only=True):
         planned: Sequence[PlannedContainer],
         held: ExitStack,
     ) -> None:
-        """Make volumes, homes and snapshots, then commit the records; undo all on failure."""
+        """Create volumes, directories and snapshots, then commit the records.
+
+        A failure undoes everything except named volumes. `stack` receives the holds on images and
+        volumes.
+        """
         async with AsyncExitStack() as undo:
             whole = []
             for container, container_plan in zip(containers, planned, strict=True):
@@ -323,13 +333,14 @@ class Creator(ContainerVerb, kw_only=True):
                         await self.workers.run(fill, root)
                     except OSError as error:
                         raise SystemFailed(error) from error
+            # Commit point: once the records are stored, nothing is undone.
             await self.registry.add(*whole)
             undo.pop_all()
 
     async def _hold_images(
         self, identifier: ContainerId, plans: Sequence[MountPlan], held: ExitStack
     ) -> list[MountPlan]:
-        """Resolve the images of image mounts, and keep them from gc until `held` is closed."""
+        """Resolve the images of image mounts, and protect them from GC until `stack` closes."""
         points = [plan.point for plan in plans]
         if not any(point.type == IMAGE for point in points):
             return list(plans)
@@ -366,9 +377,9 @@ class Creator(ContainerVerb, kw_only=True):
         return points
 
     def _prepare(self, containers: Sequence[Container]) -> list[Container]:
-        """Create container directories and snapshots; return the containers that need `_fill`."""
+        """Create container directories and snapshots; return the containers to `_populate`."""
         for image_id in {container.image_id for container in containers} - {resolve.NO_IMAGE}:
-            self.images.get(Digest(image_id))  # a prune may have come since the plan
+            self.images.get(Digest(image_id))  # raises if it was pruned after planning
         for container in containers:
             self.paths.home(container.id).mkdir(parents=True, mode=0o710)
         self.rootfs.prepare({container.id: container.chain_id for container in containers})
@@ -388,13 +399,16 @@ class Creator(ContainerVerb, kw_only=True):
             await self.rootfs.remove(container.id)
 
     def _fill(self, container: Container, root: Path) -> None:
-        """Make the working directory, and fill empty volumes with the image's files."""
+        """Create the working directory, and populate empty volumes with the image's files.
+
+        Raises InvalidArgument if a volume would be mounted over a file.
+        """
         if container.config.WorkingDir:
             workdir.ensure(root, container.config.WorkingDir)
         for point in container.mounts:
             if point.type == "volume" and point.copy_up:
                 if point.destination == "/etc":
-                    create_placeholders(root)  # the volume gets mtab and its like
+                    create_placeholders(root)  # so that the volume gets mtab and similar files
                 source = resolve_beneath(root, point.destination)
                 if source.exists() and not (source.is_dir() or point.subpath):
                     raise InvalidArgument(
@@ -407,7 +421,7 @@ class Creator(ContainerVerb, kw_only=True):
 
 
 def _warn_of_platform(image: Image, *, is_asked: bool) -> list[str]:
-    """Warn if the image is for another platform, and if this host can't run it."""
+    """Return warnings if the image is for another platform or can't run on this host."""
     if not image.spec.architecture:
         return []
     actual = image.spec.platform

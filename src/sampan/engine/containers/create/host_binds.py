@@ -21,7 +21,7 @@ from sampan.linux.mountinfo import find_mount
 DOCKER_SOCKETS = frozenset({"/var/run/docker.sock", "/run/docker.sock"})
 DOCKER_DATA = Path("/var/lib/docker")
 _ALIKE = ("containers", "volumes")  # subdirectories with the same layout as ours
-PRIVATE = "rprivate"  # the default of everything else
+PRIVATE = "rprivate"  # for sources outside the engine's directories
 
 
 class NotPassedOn(InvalidArgument):
@@ -53,12 +53,15 @@ class HostBinds(Struct, frozen=True, kw_only=True):
                 f"{point.source} does not exist on this host: the container gets this engine's "
                 f"equivalent, {own}"
             )
-            asked = point.source if point.source in DOCKER_SOCKETS else ""  # audits look for it
+            asked = point.source if point.source in DOCKER_SOCKETS else ""  # for audits
             point = replace(point, source=str(own), asked_source=asked, create_source=False)
         return replace(point, propagation=self._choose_propagation(point)), warning
 
     def _find_own(self, source: str) -> Path | None:
-        """Return this engine's counterpart of one of dockerd's paths; None for other paths."""
+        """Return this engine's equivalent of a dockerd path, or None.
+
+        Raises NoBindSource for the Docker socket if this engine has no socket.
+        """
         if source in DOCKER_SOCKETS:
             if self.socket is None:
                 raise NoBindSource(source)

@@ -1,8 +1,8 @@
 """`--mount type=image`: the files of another image, read-only, inside a container.
 
-    create   the image's name becomes its id and chain, which are the record's from then on
-    start    <exec-root>/images/<container>/<n>: an overlay of its layers, bound into the container
-    end      unmounted
+    create   the image name is resolved to its id and chain id, which the record stores
+    start    its layers are mounted at <exec-root>/images/<container>/<n>, then bind-mounted
+    exit     the layers are unmounted
 
 Garbage collection retains a layer chain while a container record refers to it
 (`ContainerRegistry.claimed`), even if the image is untagged. A lease protects the chain until the
@@ -28,7 +28,7 @@ IMAGE = "image"
 
 
 class ImageMounts(ContainerVerb, kw_only=True):
-    """Mounts the images that a container's mounts name, for the time of a run."""
+    """Mounts a container's image mounts while the container runs."""
 
     images: ImageStore
     snapshots: Snapshotter
@@ -54,7 +54,7 @@ class ImageMounts(ContainerVerb, kw_only=True):
             yield image_mounts
 
     def _resolve(self, point: MountPoint, identifier: ContainerId, number: int) -> MountPoint:
-        """Complete a container's image mount `number` with its host path and image ids."""
+        """Complete the container's image mount at `index` with its host path and image ids."""
         source = str(self.paths.image_mount(identifier, number))
         if point.image_id:  # inherited (`--volumes-from`)
             return replace(point, source=source)

@@ -40,7 +40,7 @@ def parse_link(text: str) -> tuple[str, str]:
 def make_link_rules(source: Container, target: Container, owner: Container) -> list[LinkRule]:
     """Return the rules that open the target's exposed ports on a bridge with `icc=false`.
 
-    `owner` is the container whose network the target uses, mostly itself.
+    `owner` is the container whose network the target uses, usually the target itself.
     """
     source_ip = find_bridge_address(source)
     target_ip = find_bridge_address(owner)
@@ -92,7 +92,7 @@ def make_link_environment(
 
 
 def _describe_ports(prefix: str, address: str, run: Sequence[Port]) -> Iterator[str]:
-    """Yield the `--link` environment variables for a run of consecutive ports."""
+    """Yield the `--link` environment variables for a range of consecutive ports."""
     if len(run) > 1:
         (start, proto) = run[0]
         (end, _) = run[-1]
@@ -110,6 +110,6 @@ def _describe_ports(prefix: str, address: str, run: Sequence[Port]) -> Iterator[
 
 
 def _group_consecutive(ports: Sequence[Port]) -> Iterator[list[Port]]:
-    """Yield runs of neighbouring ports of one protocol."""
+    """Yield ranges of consecutive ports with the same protocol."""
     for _, run in groupby(enumerate(ports), key=lambda item: (item[1][1], item[1][0] - item[0])):
         yield [port for _, port in run]

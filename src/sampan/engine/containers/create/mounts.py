@@ -4,9 +4,9 @@ Pure: `create.py` creates the volumes, and an empty volume name means an anonymo
 mount's propagation is empty unless requested (`host_binds.py` chooses the default). For one
 destination the following precedence applies; two mounts of the middle group are an error::
 
-    volumes-from < binds (-v), --mount, --tmpfs    ; an image's VOLUME only where nothing else is
+    volumes-from < binds (-v), --mount, --tmpfs    ; an image's VOLUME only fills unused paths
 
-Messages are dockerd's, which clients show as they are.
+Error messages match dockerd's, because clients show them verbatim.
 """
 
 import os
@@ -44,7 +44,7 @@ class InvalidMount(InvalidArgument):
 
 
 class NoBindSource(InvalidMount):
-    """The source of a `--mount` bind is missing; only `-v` makes missing directories."""
+    """The source of a `--mount` bind is missing; only `-v` creates missing directories."""
 
     def __init__(self, source: str) -> None:
         super().__init__(
@@ -55,12 +55,12 @@ class NoBindSource(InvalidMount):
 
 
 class MountPlan(Struct, frozen=True):
-    """A mount, and how to make its volume if that doesn't exist."""
+    """A mount, with the options and labels for creating its volume if that is missing."""
 
     point: MountPoint
     options: Mapping[str, str] = field(default_factory=dict)
     labels: Mapping[str, str] = field(default_factory=dict)
-    must_exist: bool = False  # a bind whose source isn't made
+    must_exist: bool = False  # a bind whose source is not created automatically
 
 
 def plan_mounts(
@@ -68,7 +68,7 @@ def plan_mounts(
     host: HostSettings,
     mounts_of: Callable[[str], Iterable[MountPoint]],
 ) -> list[MountPlan]:
-    """Resolve all mounts of a new container. `mounts_of` returns another container's.
+    """Resolve all mounts of a new container. `get_mounts` returns another container's.
 
     Raises InvalidArgument for an invalid mount or a duplicate destination.
     """
@@ -99,7 +99,7 @@ def plan_mounts(
 
 
 def _check_no_nul(point: MountPoint) -> None:
-    """Refuse paths with a NUL, at which the kernel would cut them."""
+    """Refuse paths with a NUL, at which the kernel would truncate them."""
     if "\0" in f"{point.source}{point.destination}{point.subpath}":
         raise InvalidMount(point.type, "paths can't contain null characters")
 
@@ -133,7 +133,7 @@ def _inherit(text: str, mounts_of: Callable[[str], Iterable[MountPoint]]) -> Ite
 
 
 def parse_bind(text: str, *, driver: str = "") -> MountPoint:
-    """Parse the `[source:]destination[:mode]` of `-v`."""
+    """Parse the `[source:]destination[:mode]` of `-v`. Raises InvalidArgument."""
     parts = text.split(":")
     invalid = f"invalid volume specification: '{text}'"
     if len(parts) > 3 or not all(parts) or (len(parts) == 2 and _is_mode(parts[1])):
@@ -184,7 +184,7 @@ def _is_mode(text: str) -> bool:
 
 
 def _parse_mode(mode: str) -> set[str]:
-    """Split a mode such as `ro,z`. Raises InvalidArgument for unknown or conflicting words."""
+    """Split a mode such as `ro,z`. Raises InvalidArgument for unknown or conflicting options."""
     if not mode:
         return set()
     words = mode.split(",")
@@ -237,7 +237,7 @@ def _plan_bind(mount: Mount) -> MountPlan:
 
 
 def _check_forced(mount: Mount, options: MountBindOptions) -> None:
-    """Refuse `bind-recursive=readonly` where a mount below could stay writable."""
+    """Refuse `bind-recursive=readonly` if a submount could remain writable."""
     if options.ReadOnlyNonRecursive or options.NonRecursive:
         raise InvalidMount("bind", "ReadOnlyForceRecursive conflicts with the other modes")
     if not mount.ReadOnly:

@@ -1,6 +1,6 @@
-"""Names for containers that were given none: `adjective_surname`, as Docker's users know them.
+"""Validates container names, and generates Docker-style `adjective_surname` names.
 
-The words are our own choice: moods, and people of ships, harbours, sea routes and computing.
+The word lists are our own: adjectives, and people known for seafaring, science and computing.
 """
 
 import re
@@ -9,7 +9,7 @@ from collections.abc import Callable
 
 from sampan.errors import InvalidArgument
 
-PATTERN = r"[a-zA-Z0-9][a-zA-Z0-9_.-]"  # as the message shows it; two characters at least
+PATTERN = r"[a-zA-Z0-9][a-zA-Z0-9_.-]"  # as shown in the error; two characters minimum
 MAX_LENGTH = 1024
 _NAME = re.compile(rf"/?{PATTERN}+")
 

@@ -1,14 +1,14 @@
 """Plans the networks of a new container, and its settings in each.
 
 mode            networks of the record
-bridge, <name>  the requested endpoints, the mode's first; without any the mode's
+bridge, <name>  the requested endpoints, the mode's network first; by default only that network
 none            "none"
 host            "host"
 container:<x>   none
 any             none with `NetworkDisabled`: a sandbox with nothing but loopback
 
-If endpoints are given, the container gets no others, as with dockerd: a mode that nobody chose must
-not open it to the default bridge as well.
+If endpoints are given, the container gets no others, as with dockerd: an implicit default mode must
+not also connect it to the default bridge.
 """
 
 from collections.abc import Mapping
@@ -82,7 +82,7 @@ async def find_network(known: NodeNetworking, text: str) -> LocalNetwork | None:
 async def _find_main_name(
     known: NodeNetworking, mode: str, memberships: Mapping[str, NetworkMembership]
 ) -> str:
-    """Return the name of the network that `mode` gives by name or id."""
+    """Resolve the network mode, a name or id, to a network name; `mode` itself if unknown."""
     if mode in memberships:
         return mode
     network = await find_network(known, mode)
@@ -125,7 +125,11 @@ def _normalise_mac(text: str) -> str:
 def _apply_mac(
     memberships: dict[str, NetworkMembership], config: ContainerConfig, main: str
 ) -> dict[str, NetworkMembership]:
-    """Move the `Config.MacAddress` of old clients to the main network, or the only one."""
+    """Apply the `Config.MacAddress` of old clients to the primary network, or the only one.
+
+    Raises InvalidArgument if a MAC address conflicts with the network mode or the endpoint's
+    address.
+    """
     macs = {
         config.MacAddress,
         *(membership.asked.MacAddress for membership in memberships.values()),

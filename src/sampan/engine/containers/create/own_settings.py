@@ -24,7 +24,7 @@ SHORT_ID = re.compile("[0-9a-f]{12}")
 def read_own_settings(request: ContainerConfig, image: ImageRunConfig) -> ContainerConfig:
     """Return a request's `Config`; if it was copied from `inspect`, without the image's part.
 
-    A copy is known by the image's PATH, or by a container's short id as the host name.
+    A copy is recognized by the image's PATH, or by a container's short id as the host name.
     """
     own = ContainerConfig(
         **{key: getattr(request, key) for key in ContainerConfig.__struct_fields__}
@@ -34,7 +34,7 @@ def read_own_settings(request: ContainerConfig, image: ImageRunConfig) -> Contai
     )
     if not (has_path or SHORT_ID.fullmatch(own.Hostname)):
         return own
-    entrypoint, command = merge_argv(own, image)  # some clients leave out the image's by themselves
+    entrypoint, command = merge_argv(own, image)  # some clients already omit the image's
     return subtract_image(replace(own, Entrypoint=entrypoint, Cmd=command), image)
 
 
@@ -45,7 +45,7 @@ def subtract_image(merged: Settings, image: ImageRunConfig) -> Settings:
     if (entrypoint or []) == (image.Entrypoint or []) and (command or not image.Cmd):
         entrypoint = None
         command = _differ(command, image.Cmd)
-    elif entrypoint is None:  # an own entrypoint also hides the image's command
+    elif entrypoint is None:  # an explicit entrypoint also hides the image's command
         entrypoint = [""]
     health = merged.Healthcheck
     if health and image.Healthcheck:

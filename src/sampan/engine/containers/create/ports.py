@@ -1,4 +1,4 @@
-"""Ports as requests name them: `ExposedPorts` keys and `PortBindings`. Pure."""
+"""Parses the ports in requests: `ExposedPorts` keys and `PortBindings`. Pure."""
 
 from collections.abc import Iterator
 
@@ -14,7 +14,7 @@ class InvalidPortSpec(InvalidArgument):
 
 
 def parse_range(text: str, *, within: str) -> tuple[int, int]:
-    """Parse `8080` or `8080-8090` into first and last; errors quote `within`."""
+    """Parse `8080` or `8080-8090` into first and last port; InvalidPortSpec quotes `spec`."""
     try:
         return read_range(text)
     except ValueError as error:
@@ -68,12 +68,12 @@ def _parse_binding(port: int, proto: str, binding: PortBinding) -> PortRequest:
 
 
 def list_exposed(config: ContainerConfig, host: HostSettings) -> list[tuple[int, str]]:
-    """Return the container's exposed and published ports as (number, protocol), sorted."""
+    """Return the exposed and published ports as sorted (number, protocol); skip invalid ones."""
     exposed: set[tuple[int, str]] = set()
     for text in (*(config.ExposedPorts or ()), *(host.PortBindings or ())):
         try:
             first, last, proto = parse_port(text)
-        except InvalidArgument:  # Docker takes any text for an exposed port
+        except InvalidArgument:  # Docker accepts any text for an exposed port
             continue
         exposed.update((number, proto) for number in range(first, last + 1))
     return sorted(exposed)

@@ -26,7 +26,7 @@ from sampan.wire.containers import (
 
 SHM_SIZE_BYTES = 64 << 20
 BRIDGE = "bridge"
-NO_IMAGE = Digest("")  # containers made without an image
+NO_IMAGE = Digest("")  # containers created without an image
 
 
 def tidy_path(text: str) -> str:
@@ -43,7 +43,7 @@ class Defaults(Struct, frozen=True):
     log_options: Mapping[str, str] | None = None
     cgroupns_mode: str = "host"
     privileged_cgroupns_mode: str = "host"
-    cgroup_parent: str = ""  # the instance's own
+    cgroup_parent: str = ""  # this engine instance's parent cgroup
     ipc_mode: str = "private"
     shm_size_bytes: int = SHM_SIZE_BYTES
     init: bool = False
@@ -125,7 +125,7 @@ def _merge_health(asked: HealthConfig | None, image: HealthSpec | None) -> Healt
 
 
 def read_host_settings(request: CreateRequest) -> HostSettings:
-    """Return the request's `HostConfig`, with the runtime that old clients put beside it."""
+    """Return the request's `HostConfig`, with the top-level `Runtime` of old clients."""
     host = request.HostConfig
     return msgspec.structs.replace(host, Runtime=host.Runtime or request.Runtime)
 
@@ -191,7 +191,7 @@ def _choose_swap(host: HostSettings) -> int:
 def _choose_paths(
     asked: list[str] | None, defaults: tuple[str, ...], *, unconfined: bool
 ) -> list[str] | None:
-    """Choose masked or read-only paths: as asked, none if unconfined, or the defaults."""
+    """Return the requested masked or read-only paths, else the defaults unless unconfined."""
     if asked is not None:
         return asked
     return None if unconfined else list(defaults)

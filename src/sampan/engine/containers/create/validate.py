@@ -1,6 +1,6 @@
 """Stateless validation of create requests; each check raises InvalidArgument.
 
-Pure; the texts are dockerd's. Limits (memory, CPUs, devices, capabilities) are checked by
+Pure; the messages match dockerd's. Limits (memory, CPUs, devices, capabilities) are checked by
 `runtime.limits`, log options by `logs.drivers`, mounts by `mounts`.
 """
 
@@ -29,7 +29,7 @@ from sampan.wire.containers import (
 
 _MILLISECOND_NS = 1_000_000
 _MAC = re.compile(r"[0-9a-fA-F]{2}([:-][0-9a-fA-F]{2}){5}")
-HOST_NAME_MAX = 64  # the kernel's
+HOST_NAME_MAX = 64  # the kernel's limit
 HOST_GATEWAY = "host-gateway"
 
 
@@ -44,7 +44,7 @@ class NoHostGateway(InvalidArgument):
 
 
 def check_request(request: CreateRequest) -> None:
-    """Raise InvalidArgument for the first mistake in a request."""
+    """Raise InvalidArgument for the first invalid setting in a request."""
     if request == CreateRequest():
         raise InvalidArgument("config cannot be empty in order to create a container")
     check_config(request)
@@ -147,7 +147,7 @@ def check_extra_host(entry: str) -> tuple[str, str]:
 def resolve_extra_hosts(
     entries: Sequence[str], gateways: Callable[[], tuple[str, ...]]
 ) -> list[tuple[str, str]]:
-    """Return names with their addresses; `host-gateway` stands for all addresses of `gateways`.
+    """Return names with their addresses; `host-gateway` expands to all gateway addresses.
 
     Raises InvalidArgument for a malformed entry, and NoHostGateway if a required gateway is
     missing.

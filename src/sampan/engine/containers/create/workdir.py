@@ -21,7 +21,7 @@ def is_in_layers(layers: Iterable[Path], path: str) -> bool:
 
 
 def ensure(rootfs: Path, path: str) -> None:
-    """Make the directory if it is missing. Raises InvalidArgument if a file is in the way."""
+    """Create the directory if it is missing. Raises InvalidArgument if a file is in the way."""
     directory = resolve_beneath(rootfs, path)
     if directory.is_dir():
         return

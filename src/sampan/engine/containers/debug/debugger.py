@@ -75,14 +75,14 @@ class Debugger(ContainerVerb, kw_only=True):
             await self.background.finish(cleanup.aclose(), what=f"end of debug {target.id}")
 
     async def read_exit_status(self, exec_id: ExecId) -> int:
-        """Return the exit status of a command whose output has ended."""
+        """Return the exit status of a command whose output has ended; 137 if it is unknown."""
         with suppress(NotFound):  # its container was removed
             if (status := (await self.execs.inspect(exec_id)).ExitCode) is not None:
                 return status
         return 128 + signal.SIGKILL
 
     def remove_leftovers(self) -> None:
-        """Remove the temporary containers of an earlier daemon, in the background. At startup."""
+        """Remove the temporary containers of an earlier daemon, in the background; at startup."""
         for container in self.registry.list():
             is_temporary = container.auto_remove and container.image_id == NO_IMAGE
             if is_temporary and container.name.startswith(_NAME_PREFIX):
@@ -113,7 +113,7 @@ class Debugger(ContainerVerb, kw_only=True):
             await self.workers.run(fill_layer)
         except OSError as error:
             raise SystemFailed(error) from error
-        self.registry.get(target.id)  # if it was removed meanwhile, the copy is incomplete
+        self.registry.get(target.id)  # raises if removed: the copy may be incomplete
         await self.starter.start(temporary_id)
         if is_running:
             tools = f"/proc/{_read_inner_pid(self.registry.get(temporary_id))}/root{tools}"
@@ -130,6 +130,7 @@ class Debugger(ContainerVerb, kw_only=True):
     async def _plan_sidecar(
         self, target: Container, request: CreateRequest, name: str
     ) -> PlannedContainer:
+        """Plan a container in the target's PID namespace, with its user and no capabilities."""
         user = await self.workers.run(find_user, target, request.User)
         host = replace(
             request.HostConfig,
@@ -143,6 +144,7 @@ class Debugger(ContainerVerb, kw_only=True):
     async def _plan_copy(
         self, target: Container, request: CreateRequest, name: str
     ) -> PlannedContainer:
+        """Plan a copy of a stopped target, with its image layers and read-only mounts."""
         host = replace(
             request.HostConfig,
             CapDrop=target.host.CapDrop,

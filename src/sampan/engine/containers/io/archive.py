@@ -28,7 +28,7 @@ from sampan.store.trees.diff import write_path
 from sampan.wire.archive import PathStat, convert_mode
 
 _DIRECTORY = os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC
-_UNREADABLE = ("/proc/", "/sys/")  # files say a size of 0 or 4096 there, whatever they hold
+_UNREADABLE = ("/proc/", "/sys/")  # their files report a size of 0 or 4096 regardless of content
 _KERNEL = ("/dev/", *_UNREADABLE)
 
 
@@ -38,7 +38,7 @@ class NoSuchPath(NotFound):
 
 
 class NoFolder(SampanError):
-    """A file was accessed as a directory; dockerd answers with HTTP 500."""
+    """A file was accessed as a directory; dockerd responds with HTTP 500."""
 
     def __init__(self, path: str) -> None:
         super().__init__(f"lstat {path}: not a directory")
@@ -49,7 +49,10 @@ class Archives(ContainerVerb, kw_only=True):
     remapping: Remapping = NO_REMAPPING
 
     async def stat(self, text: str, path: str) -> PathStat:
-        """Describe a path in a container. Raises NoSuchContainer, NoSuchPath and NoFolder."""
+        """Describe a path in a container.
+
+        Raises NoSuchContainer, NoSuchPath or PathNotDirectory.
+        """
         container = self.registry.get(text)
         async with self.views.open(container) as root:
             return await self.workers.run(_stat, root, path, text)
@@ -59,8 +62,8 @@ class Archives(ContainerVerb, kw_only=True):
     ) -> tuple[PathStat, AsyncIterator[bytes]]:
         """Return a path's description and a tar stream of it.
 
-        Raises NoSuchContainer and NoSuchPath at once. If the container is removed meanwhile, the
-        stream ends with NoSuchContainer.
+        Raises the errors of `stat` immediately. If the container is removed during the transfer,
+        the stream raises NoSuchContainer. Publishes `archive-path` when the stream is complete.
         """
         container = self.registry.get(text)
         facts = await self.stat(text, path)
@@ -85,7 +88,7 @@ class Archives(ContainerVerb, kw_only=True):
                 async for chunk in chunks:
                     yield chunk
             except OSError:
-                self.registry.get(container.id)  # it may be gone, and its files with it
+                self.registry.get(container.id)  # raises if the container was removed
                 raise
             finally:
                 os.close(folder)
@@ -147,7 +150,7 @@ class Archives(ContainerVerb, kw_only=True):
 
 
 async def _copy_small(stream: AsyncIterator[bytes], copy: bytearray) -> AsyncIterator[bytes]:
-    """Pass the stream on, and add it to `copy` until that is too large for a config or secret."""
+    """Yield the stream, appending it to `buffer` until too large for a config or secret."""
     async for chunk in stream:
         if len(copy) <= injected.MOST_BYTES:
             copy += chunk
@@ -155,7 +158,7 @@ async def _copy_small(stream: AsyncIterator[bytes], copy: bytearray) -> AsyncIte
 
 
 def _name_in_archive(path: str) -> str:
-    """Return the name that the path has in its archive; clients rename by it."""
+    """Return the name that the path has in its archive; clients use it to rename entries."""
     if path.rstrip("/").rpartition("/")[2] == ".":
         return "."
     return basename(normpath(f"/{path}")) or "/"
@@ -167,9 +170,9 @@ def _resolve_inside(root: Path, path: str) -> Path:
 
 
 def _filter_kernel_files(place: Path, shown: str) -> Callable[[str], bool]:
-    """Return a filter for the archive of `place` that leaves out /dev, /proc and /sys.
+    """Return a filter for the archive of `path` that excludes /dev, /proc and /sys.
 
-    Their files have no size or no end. `shown` is the name of `place` in the archive.
+    Their files have no size or no end. `archive_name` is the name of `path` in the archive.
     """
     hidden = tuple(folder for folder in _KERNEL if not str(place).startswith(folder))
     top = str(place).rstrip("/")
@@ -178,7 +181,7 @@ def _filter_kernel_files(place: Path, shown: str) -> Callable[[str], bool]:
 
 
 def _check_directory(root: Path, path: str, container: str) -> None:
-    """Raise unless the path is an existing directory below the container's root."""
+    """Raise NoSuchPath if the path is missing, or InvalidArgument if it is no directory."""
     try:
         os.close(open_beneath(root, path, _DIRECTORY))
     except FileNotFoundError as error:
@@ -199,9 +202,9 @@ def _check_writable(container: Container, inside: Path) -> None:
 
 
 def _stat(root: Path, path: str, container: str) -> PathStat:
-    """Describe a path without following its last symlink. Raises NoSuchPath and NoFolder.
+    """Describe a path without following its last symlink.
 
-    Files below /proc and /sys are reported as missing.
+    Raises NoSuchPath or PathNotDirectory. Files below /proc and /sys are reported as missing.
     """
     try:
         folder, name = _open_parent(root, path)

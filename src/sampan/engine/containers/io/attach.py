@@ -24,7 +24,7 @@ from sampan.lib.ids import ContainerId
 
 
 class AttachOptions(Struct, frozen=True, kw_only=True):
-    """`stream` follows the live output, `logs` sends what is stored first."""
+    """`stream` follows the live output, `logs` replays the stored output first."""
 
     stdin: bool = False
     stdout: bool = False
@@ -39,9 +39,10 @@ class ContainerAttacher(ContainerVerb, kw_only=True):
     logs: LogReading
 
     async def attach(self, text: str, options: AttachOptions) -> ProcessSession:
-        """Attach a client, which misses no output from then on. The caller closes the session.
+        """Attach a client, which misses no output from then on, and publish `attach`.
 
-        Raises NoSuchContainer, Conflict (paused, restarting) and InvalidDetachKeys.
+        The caller closes the session. Raises NoSuchContainer, Conflict (paused, restarting) and
+        InvalidDetachKeys.
         """
         container = self.registry.get(text)
         _check(container, text)
@@ -91,14 +92,14 @@ class ContainerAttacher(ContainerVerb, kw_only=True):
             await ended
 
     async def resize(self, text: str, *, rows: int, columns: int) -> None:
-        """Set the size of the container's terminal. Raises Conflict when it isn't running."""
+        """Resize the container's terminal and publish `resize`. Raises NotRunning."""
         container = await self.live.starts.wait_settled(self.registry, text)
         await self.live.task(container.id).resize(rows, columns)
         self.publish(container, "resize", height=str(rows), width=str(columns))
 
 
 def _check(container: Container, text: str) -> None:
-    """Raise Conflict for a paused or restarting container, which the client calls `text`."""
+    """Raise Conflict if the container is paused or restarting."""
     if container.state.paused:
         raise Conflict(f"container {text} is paused, unpause the container before attach")
     if container.state.restarting:

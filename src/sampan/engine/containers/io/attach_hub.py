@@ -28,7 +28,7 @@ class PendingAttach(Struct, eq=False):
         return await asyncio.shield(self._stream)
 
     async def cancel(self) -> None:
-        """Stop waiting, and close the stream if it has come. Idempotent."""
+        """Stop waiting, and close the stream if there is one. Idempotent."""
         self._forget(self)
         if not self._stream.done():
             self._stream.set_result(None)
@@ -36,7 +36,7 @@ class PendingAttach(Struct, eq=False):
             await stream.aclose()
 
     def resolve(self, stream: TaskStream | None) -> bool:
-        """Hand the client its stream; return False if it has gone meanwhile."""
+        """Give the client its stream; return False if the wait has already ended."""
         if self._stream.done():
             return False
         self._stream.set_result(stream)
@@ -58,7 +58,7 @@ class AttachHub:
     async def connect(self, container: ContainerId, task: ContainerTask) -> None:
         """Give each waiting client a stream of `task`, between its creation and its launch.
 
-        If one can't be attached, the start fails and all stop waiting.
+        If one can't be attached, the error propagates and the remaining clients get no stream.
         """
         line = self._waiting.pop(container, [])
         try:

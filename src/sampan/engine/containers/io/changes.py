@@ -1,7 +1,7 @@
 """A container's changes to its files: `diff`, `export` and `commit`.
 
-The mount points that a runtime made in the writable layer (runtime.placeholders) are left out, so
-an image made by `commit` has the user's changes and nothing else.
+The mount points that a runtime created in the writable layer (runtime.placeholders) are left out,
+so an image created by `commit` has the user's changes and nothing else.
 """
 
 from collections.abc import AsyncIterator, Iterator, Sequence
@@ -40,7 +40,7 @@ class CommitRequest(Struct, frozen=True, kw_only=True):
 
 
 class ImageFromContainer(Protocol):
-    """Makes the image (engine.images.commit); called while nothing writes to the container."""
+    """Creates the image (engine.images.commit); called while nothing writes to the container."""
 
     async def commit(self, container: Container, request: CommitRequest) -> Digest: ...
 
@@ -95,10 +95,11 @@ class Changes(ContainerVerb, kw_only=True):
         self.publish(container, "export")
 
     async def commit(self, request: CommitRequest) -> Digest:
-        """Make an image of the container's files, and return its id.
+        """Create an image from the container's files, publish `commit`, and return the image id.
 
-        A running container is paused meanwhile if `pause`. Raises NoSuchContainer, Conflict (being
-        removed) and InvalidArgument (bad reference or instruction).
+        With `pause`, a running container is frozen during the commit, if the engine can pause.
+        Raises NoSuchContainer, Conflict (being removed) and InvalidArgument (bad reference or
+        instruction).
         """
         container = self.registry.get(request.container)
         if container.state.removing or container.state.dead:

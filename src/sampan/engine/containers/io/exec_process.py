@@ -1,6 +1,7 @@
-"""The OCI process object of an exec: the container's own, with what the exec changes.
+"""Builds the OCI process object of an exec from that of its container.
 
-Same capabilities, limits and hardening; other arguments, environment, user and terminal.
+By default the exec has the same capabilities, limits and hardening, but its own arguments,
+environment, user and terminal.
 """
 
 import json
@@ -65,9 +66,10 @@ def find_user(container: Container, wanted: str) -> ProcessUser:
 
 
 def make_environment(base: list[str], chosen: list[str], request: ExecCreate) -> list[str]:
-    """Return the container's environment `base` with the exec's own variables on top.
+    """Return the container's environment `base` overridden by the exec's variables.
 
-    Without a terminal TERM is dropped, unless it is among those `chosen` by image or user.
+    Without a terminal TERM is dropped, unless the image or user set it (`explicit_env`). An entry
+    without `=` unsets the variable.
     """
     merged = {entry.partition("=")[0]: entry for entry in base}
     if request.Tty:
@@ -84,7 +86,7 @@ def make_environment(base: list[str], chosen: list[str], request: ExecCreate) ->
 
 
 def with_home(env: list[str], home: str, chosen: list[str]) -> list[str]:
-    """Set HOME to `home`, unless it is among the variables `chosen` by image or user."""
+    """Return `env` with HOME set to `home`, unless `explicit_env` sets HOME."""
     if any(entry.startswith("HOME=") for entry in chosen):
         return env
     return [entry for entry in env if not entry.startswith("HOME=")] + [f"HOME={home}"]

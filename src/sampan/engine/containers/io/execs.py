@@ -34,10 +34,10 @@ from sampan.wire.stdcopy import Demultiplexer
 
 SETTLE_S = 2.0
 START_S = 10.0  # how long a resize waits for the start; clients send it right after HTTP 101
-KEPT_S = 600.0  # inspect answers for so long after an exec's end; dockerd's for 5 to 10 minutes
+KEPT_S = 600.0  # for inspect after the exit; dockerd: 5 to 10 minutes
 PROBE_KEPT_S = 10.0
 UNSTARTED_KEPT_S = 3600.0
-PROBE_START_S = 30.0  # as in dockerd, this doesn't count for a health check's timeout
+PROBE_START_S = 30.0  # as in dockerd, not part of the probe timeout
 
 
 class NoSuchExec(NotFound):
@@ -60,7 +60,7 @@ class _Exec(Struct):
     container_id: ContainerId
     config: ExecCreate
     keys: bytes
-    run_started_ns: int  # names the container's run that it belongs to
+    run_started_ns: int  # identifies the container run that the exec belongs to
     kept_s: float = KEPT_S
     expiry: asyncio.TimerHandle | None = None
     pid: int = 0
@@ -68,7 +68,7 @@ class _Exec(Struct):
     started: bool = False
     task: ExecTask | None = None
     console_size: tuple[int, int] = (0, 0)
-    launched: asyncio.Event = field(default_factory=asyncio.Event)  # or failed to be
+    launched: asyncio.Event = field(default_factory=asyncio.Event)  # also set if the launch failed
     finished: asyncio.Event = field(default_factory=asyncio.Event)
 
     @property
@@ -96,7 +96,7 @@ class Execs(ContainerVerb, kw_only=True):
         if not request.Cmd:
             raise InvalidArgument("No exec command specified")
         if (task := self.live.tasks.get(container.id)) is not None:
-            task.expect_exec()  # clients start what they create, some milliseconds later
+            task.expect_exec()  # prepare for the start that usually follows
         if request.User:  # report an unknown user early; the start checks again
             await self.workers.run(find_user, container, request.User)
         keys = parse_detach_keys(request.DetachKeys or sessions.DEFAULT)
@@ -154,10 +154,11 @@ class Execs(ContainerVerb, kw_only=True):
     # --- start ------------------------------------------------------------------------------------
 
     async def start(self, exec_id: str, request: ExecStart) -> ProcessSession | None:
-        """Run an exec and return its session; None if it is detached.
+        """Start an exec and return its session; None if it is detached.
 
-        Raises NoSuchExec, Conflict (already started), InvalidArgument (missing program; inspect
-        then shows exit code 126 or 127) and LaunchFailed for the rest.
+        Publishes `exec_start`, and `exec_die` at the exit. Raises NoSuchExec, Conflict (already
+        started, or the container is not running), InvalidArgument (missing program; inspect then
+        shows exit code 126 or 127) and LaunchFailed for other launch errors.
         """
         this = self._get(exec_id)
         if not self._has_run(this):  # dockerd forgets execs at the end of a run
@@ -207,7 +208,7 @@ class Execs(ContainerVerb, kw_only=True):
         return diagnosis.hint if diagnosis else ""
 
     async def _launch(self, this: _Exec, container: Container, *, detach: bool) -> None:
-        """Start the process, and set `this.task` and `this.pid`. Raises NotRunning."""
+        """Start the process, and set the exec's `task` and `pid`. Raises NotRunning."""
         try:
             spec = await self._make_spec(this, container, detach=detach)
             this.task = await self.live.task(container.id).exec(spec)
@@ -254,9 +255,10 @@ class Execs(ContainerVerb, kw_only=True):
     async def run(
         self, container: Container, argv: tuple[str, ...], *, limit_s: float, keep_bytes: int
     ) -> tuple[int, bytes]:
-        """Run a health probe; return its exit code and first output.
+        """Run a health probe; return its exit code and up to `max_output_bytes` of output.
 
-        When the process has run for `limit_s`, it is killed and ProbeTimedOut is raised.
+        After `timeout_s`, kills the process and raises ProbeTimedOut. Also raises the errors of
+        `create` and `start`.
         """
         frames = Demultiplexer()
         kept = bytearray()
@@ -278,7 +280,7 @@ class Execs(ContainerVerb, kw_only=True):
                 await this.finished.wait()
         except TimeoutError:
             if this is not None and this.task is not None:
-                with suppress(SampanError):  # it has just ended
+                with suppress(SampanError):  # the process has just exited
                     await this.task.kill(9)
             raise ProbeTimedOut(bytes(kept)) from None
         finally:
@@ -317,8 +319,8 @@ class Execs(ContainerVerb, kw_only=True):
     async def resize(self, exec_id: str, *, rows: int, columns: int) -> None:
         """Set the size of an exec's terminal, after waiting for its start.
 
-        Raises NotFound if it has ended, NotRunning if its container has, Internal if nobody starts
-        it.
+        Raises NotFound if the exec has exited, NotRunning if its container has exited, and Internal
+        if the exec is not started within `RESIZE_TIMEOUT_S`.
         """
         this = self._get(exec_id)
         self.live.task(this.container_id)
@@ -342,7 +344,7 @@ class Execs(ContainerVerb, kw_only=True):
 
 
 def _choose_converter(*, terminal: bool, raw: bool) -> Callable[[bytes], bytes] | None:
-    """Return a converter if the client wants `raw` or framed output and gets the other."""
+    """Return a converter between raw and framed output, or None if the formats already match."""
     if terminal == raw:
         return None
     return sessions.make_unframer() if raw else sessions.add_frame

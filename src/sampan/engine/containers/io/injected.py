@@ -27,6 +27,7 @@ _NEAR_NS = 300 * NANOS
 
 
 def read_files(home: Path) -> list[InjectedFile]:
+    """Return the files saved in a container's directory; empty if there are none."""
     try:
         return msgspec.json.decode((home / _FILE).read_bytes(), type=list[InjectedFile])
     except FileNotFoundError:
@@ -41,7 +42,7 @@ def keep_files(home: Path, files: Sequence[InjectedFile], *, may_add: bool = Tru
 
 
 def unpack_files(archive: bytes, owner: tuple[int, int] | None) -> list[InjectedFile]:
-    """Return the file of an archive in Compose's form, and nothing for other archives."""
+    """Return the file of a single-file archive, as Compose sends; empty for other archives."""
     with suppress(tarfile.ReadError), tarfile.open(fileobj=io.BytesIO(archive), mode="r:") as tar:
         members = [member for member in tar if not member.isdir()]
         if len(members) == 1 and members[0].type == tarfile.REGTYPE:
@@ -68,7 +69,7 @@ def detect_files(upper: Path, created_ns: int, started_ns: int) -> Iterator[Inje
     An injected file's mtime is a whole second, as in any archive, and is the time of the copy,
     which preceded a start. The container's own files have fractional or older timestamps.
     """
-    if not upper.stat().st_ctime_ns % NANOS:  # this file system has no fractions
+    if not upper.stat().st_ctime_ns % NANOS:  # this file system has no sub-second timestamps
         return
     for folder, _, names, descriptor in os.fwalk(upper):
         for name in names:

@@ -1,4 +1,4 @@
-"""`docker logs`: a container's stored output, and what is still to come.
+"""`docker logs`: read and follow a container's output.
 
 Worker threads read the records in batches. Following waits for the log file to grow, and ends when
 the container has exited and its log is drained. Logs of the journald driver are read from the
@@ -22,7 +22,7 @@ from sampan.logs.journal import JournalReader
 from sampan.logs.jsonfile import JsonLogRecord
 from sampan.wire.stdcopy import HEADER, Stream
 
-_CHUNK_BYTES = 80 << 10  # at least; a stalled client keeps two of them alive
+_CHUNK_BYTES = 80 << 10  # a stalled client keeps two of them alive
 _LAST_S = 3.0
 _LINE_BYTES = 2000
 STREAMS = {"stdout": Stream.STDOUT, "stderr": Stream.STDERR}
@@ -56,6 +56,7 @@ class LogReading(ContainerVerb, kw_only=True):
         return container.config.Tty, self.read(container, options)
 
     def _check_readable(self, container: Container) -> None:
+        """Raise Unsupported if the container's log driver can't be read."""
         if _is_in_journal(container):
             self.journal.check()
         elif not container.log_path:
@@ -91,7 +92,7 @@ class LogReading(ContainerVerb, kw_only=True):
         return records
 
     async def read(self, container: Container, options: LogSelection) -> AsyncIterator[bytes]:
-        """Yield the container's log as clients get it; nothing if its driver keeps none."""
+        """Yield the container's log in wire format; nothing if its driver stores no log."""
         render = _Renderer(options, tty=container.config.Tty)
         if _is_in_journal(container) or (container.log_path and options.follow):
             async for batch in self._read_live(container, options):
@@ -142,7 +143,7 @@ def _is_in_journal(container: Container) -> bool:
 
 
 def _select(options: LogSelection) -> dict[str, Any]:
-    """Return the options that choose records, as the readers take them."""
+    """Return the options that select records, as keyword arguments for the readers."""
     names = ("tail", "since_ns", "until_ns", "stdout", "stderr")
     return {name: getattr(options, name) for name in names}
 
@@ -156,7 +157,7 @@ class _Renderer:
     def __init__(self, options: LogSelection, *, tty: bool) -> None:
         self._options = options
         self._tty = tty
-        self._inside: dict[str, bool] = {}  # of a line, by stream
+        self._inside: dict[str, bool] = {}  # by stream
 
     def gather(self, batches: Iterator[list[JsonLogRecord]]) -> bytes:
         """Render batches until the chunk reaches _CHUNK_BYTES; return b"" at the end."""
@@ -183,7 +184,7 @@ class _Renderer:
         return b"".join(lines)
 
     def _add_head(self, record: JsonLogRecord) -> bytes:
-        """Prefix a record with timestamp and details as asked, unless it continues a line."""
+        """Prefix a record with the requested timestamp and details, unless it continues a line."""
         line = record.line
         inside = self._inside.get(record.stream, False)
         self._inside[record.stream] = record.goes_on

@@ -68,7 +68,7 @@ class RootViews(ContainerVerb, kw_only=True):
             shown = partial(self.volumes.show, userns, pins)
             container = replace(container, mounts=tuple(map(shown, container.mounts)))
         with act_as(userns.ids.root if userns else None):
-            create_placeholders(root)  # before its first run, too
+            create_placeholders(root)  # needed even before the first run
             return _mount_view(container, files, root)
 
     def _list_network_files(self, container: Container) -> list[MountPoint]:
@@ -81,7 +81,7 @@ class RootViews(ContainerVerb, kw_only=True):
 
 
 def open_process_root(pid: int) -> int | None:
-    """Open the root directory of a container's process; return None if it has ended.
+    """Open the root directory of a container's process; return None if it has exited.
 
     The pid may belong to another process by now, so the host's own root is never returned.
     """
@@ -89,7 +89,7 @@ def open_process_root(pid: int) -> int | None:
         held = os.open(f"/proc/{pid}/root", os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)
     except (FileNotFoundError, ProcessLookupError):
         return None
-    if os.path.samestat(os.fstat(held), os.stat("/")):  # noqa: PTH116 - beside fstat
+    if os.path.samestat(os.fstat(held), os.stat("/")):  # noqa: PTH116 - compared with fstat
         os.close(held)
         return None
     return held
@@ -120,5 +120,5 @@ def _mount_view(container: Container, files: Sequence[MountPoint], root: Path) -
 
 def _drop_view(view: Path) -> None:
     """Unmount a view of a container's files, and remove its directory."""
-    unmount(view, lazy=True)  # with all that is mounted below
+    unmount(view, lazy=True)  # including all submounts
     view.rmdir()

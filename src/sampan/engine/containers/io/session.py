@@ -3,7 +3,7 @@
 The monitor frames the output already (8-byte headers unless there is a terminal), so a session only
 pumps bytes, unless the client wants the other form (`add_frame`, `make_unframer`). Reading ends
 with `b""` when the process's output is over or the client detached. The stream may come later than
-the session: a client that attached before the start waits here, and so does what it types.
+the session: the reads and writes of a client that attached before the start wait for it.
 """
 
 import asyncio
@@ -25,11 +25,11 @@ class StreamSource(Protocol):
     async def stream(self) -> TaskStream | None: ...
 
     async def cancel(self) -> None:
-        """Give up the attachment, closing its stream if there is one."""
+        """Cancel the attachment, closing its stream if there is one."""
 
 
 class Ready:
-    """A source whose stream is there already; None stands for nothing to read."""
+    """A source whose stream is already available; None means that there is nothing to read."""
 
     def __init__(self, stream: TaskStream | None) -> None:
         self._stream = stream
@@ -49,18 +49,17 @@ def add_frame(data: bytes) -> bytes:
 
 
 def make_unframer() -> Callable[[bytes], bytes]:
-    """Return a function that strips frame headers; it gives b"" until a frame is whole."""
+    """Return a function that strips frame headers; it returns b"" until a frame is complete."""
     frames = Demultiplexer()
     return lambda data: b"".join(payload for _, payload in frames.feed(data))
 
 
 class ProcessSession:
-    """One attached client. `tty` tells whether the output is raw (True) or framed.
+    """One attached client. The output is raw if `tty` is set, and framed otherwise.
 
-    `replay` is sent first (stored logs); `keys` end the session without ending the process and
-    work only with a terminal; `on_detach` is called once when they do. `reshape` changes the form
-    of the output. `on_end` is awaited before the end of the output is told, `on_close` called
-    when the session is closed.
+    `replay` (stored logs) is sent first. The detach `keys` end the session without stopping the
+    process, work only with a terminal, and trigger `on_detach` once. `convert` transforms the
+    output. `on_end` is awaited before EOF is reported, and `on_close` is called by `aclose`.
     """
 
     def __init__(
@@ -178,7 +177,7 @@ class DetachScanner:
 
     @property
     def armed(self) -> bool:
-        """Return whether there is a detach key sequence to watch for."""
+        """Whether there is a detach key sequence to watch for."""
         return bool(self._sequence)
 
     def feed(self, data: bytes) -> tuple[bytes, bool]:

@@ -1,6 +1,6 @@
 """Create and start several containers in one request, as for a Compose project.
 
-    plan all -> make them, some together -> start each once those it comes after have started
+    plan all -> create in batches -> start each after its dependencies have started
 
 All containers are planned first, so a validation error rejects the whole request. Creation and
 starts then overlap. Containers created in one batch share their disk syncs. If a batch fails, its
@@ -46,7 +46,7 @@ class RequestedContainer(Struct, frozen=True):
 
 
 class BringUpEvent(Struct, frozen=True):
-    """An event of the container `name`: it was made (`created`), failed, or else was started."""
+    """An event of the container `name`: it was `created`, had a `failure`, or else started."""
 
     name: str
     created: CreatedContainer | None = None
@@ -98,7 +98,10 @@ class BatchStarter(Collaborator, kw_only=True):
 
 
 class _Run:
-    """One request. `_started` has an event for each name: set when it runs, or never will."""
+    """The state of one request.
+
+    `_started` has an event for each name, set when that container has started or never will.
+    """
 
     def __init__(self, verbs: BatchStarter, wanted: Sequence[RequestedContainer]) -> None:
         self._creator = verbs.creator
@@ -156,7 +159,7 @@ class _Run:
             if not self._starts:
                 return
             try:
-                with suppress(NotModified):  # somebody else was quicker
+                with suppress(NotModified):  # another client has already started it
                     await self._starter.start(identifier)
             except Exception as error:  # noqa: BLE001 - told to the client
                 self._fail(wanted, error)

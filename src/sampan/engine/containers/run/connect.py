@@ -39,7 +39,7 @@ log = logging.getLogger(__name__)
 
 
 class ContainerNotConnected(SampanError):
-    """The container is not connected to the network; dockerd answers with HTTP 500.
+    """The container is not connected to the network; dockerd responds with HTTP 500.
 
     The message says "the network" for a stopped container. Terraform's provider depends on that.
     """
@@ -57,9 +57,11 @@ class Connections(ContainerVerb, kw_only=True):
     async def connect(
         self, network_text: str, container_text: str, settings: EndpointSettings | None
     ) -> None:
-        """Connect a container to a network; one that doesn't run joins at its next start.
+        """Connect a container to a network; a stopped container joins at its next start.
 
-        Raises NotFound, Denied (connected already) and InvalidArgument.
+        For a running container, publishes the `connect` event. For a stopped container, the network
+        need not exist yet. Raises NotFound, Denied (running and already connected) and
+        InvalidArgument.
         """
         container = self.registry.get(container_text)
         asked = drop_reported_mac(settings or EndpointSettings())
@@ -95,7 +97,10 @@ class Connections(ContainerVerb, kw_only=True):
             self.networking.tell("connect", container, attachment)
 
     async def _note(self, container: Container, network: str, asked: EndpointSettings) -> None:
-        """Record a network that doesn't exist yet; the next start looks it up."""
+        """Record a network that doesn't exist yet; the next start looks it up.
+
+        Raises NoSuchNetwork if the container has started in the meantime.
+        """
         async with self.registry.lock_in_time(container.id):
             if self.registry.get(container.id).state.pid:
                 raise NoSuchNetwork(network)
@@ -111,7 +116,10 @@ class Connections(ContainerVerb, kw_only=True):
         attachment: NetworkMembership,
         request: EndpointRequest,
     ) -> tuple[NetworkMembership, Container]:
-        """Join a running container to a network, publish its ports if none are, and commit."""
+        """Join a running container to a network, publish its ports if none are, and commit.
+
+        Returns the membership and the updated record. A failure undoes the join.
+        """
         endpoint = await self.service.join(container.id, container.name, request, is_running=True)
         joined = replace(attachment, endpoint=endpoint)
         fresh: tuple[PublishedPort, ...] = ()
@@ -136,9 +144,11 @@ class Connections(ContainerVerb, kw_only=True):
     async def disconnect(
         self, network_text: str, container_text: str, *, force: bool = False
     ) -> None:
-        """Disconnect a container from a network. Raises NotFound and ContainerNotConnected.
+        """Disconnect a container from a network; publish `disconnect` if it had an endpoint.
 
-        A container that doesn't run can also leave a network that is gone, so it can start again.
+        A stopped container can also leave a removed network, so that it can start again; a running
+        container needs `force` for that. Raises NotFound, ContainerNotConnected, and
+        InvalidArgument for the host network of a running container.
         """
         network = await find_network(self.service, network_text)
         container = self.registry.find(container_text)

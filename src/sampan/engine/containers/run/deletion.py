@@ -29,13 +29,13 @@ class ContainerKeeper(Protocol):
     """The trash, from which removed containers can be restored."""
 
     async def keep(self, container: Container, commit: Callable[[], Awaitable[None]]) -> bool:
-        """Run the commit of a removal; return whether the container's files are kept."""
+        """Run the commit of a removal; return whether the trash retains the container's files."""
 
     def sharing_fate(self, container: Container) -> AbstractContextManager[None]:
         """Retain anonymous volumes removed in the block, if they are to be restorable too."""
 
     async def settle(self) -> set[str]:
-        """Finish interrupted removals, and return the ids of all that is kept. At start."""
+        """Finish interrupted removals, and return the ids of all trashed items. Call at startup."""
 
 
 class Eraser(ContainerVerb, kw_only=True):
@@ -57,7 +57,10 @@ class Eraser(ContainerVerb, kw_only=True):
             await self.clean(container, volumes=volumes, is_kept=is_kept)
 
     async def commit(self, container: Container, *, volumes: bool) -> None:
-        """Delete the container's record; if that fails, mark it dead and tell its waiters."""
+        """Disown the volumes to retain, and delete the container's record: the commit point.
+
+        If that fails, marks the container dead, notifies its waiters and re-raises.
+        """
         await self.registry.update_unsaved(container.id, record.mark_removing)
         try:
             # Disown first: daemon startup sweeps anonymous volumes whose owner has no record.
@@ -69,14 +72,14 @@ class Eraser(ContainerVerb, kw_only=True):
             raise
 
     def tell(self, container: Container) -> None:
-        """Announce the removal to event readers, waiters and attached clients."""
+        """Publish `destroy`, notify waiters and attached clients, and drop the cached mounts."""
         self.publish(container, "destroy")
         self.live.tell_removal(container.id, WaitOutcome(container.state.exit_code))
         self.hub.dismiss(container.id)
         self.claims.users.forget(container)
 
     def _list_kept_volumes(self, container: Container, *, volumes: bool) -> list[str]:
-        """Return the anonymous volumes that outlive it: all, or with `volumes` the shared ones."""
+        """Return the anonymous volumes to retain: all, or with `volumes` only shared ones."""
         own = [point.name for point in container.mounts if point.own and point.name]
         used = self.registry.volumes_in_use() if own else {}
         return [name for name in own if not volumes or used.get(name) != [container.id]]
@@ -84,7 +87,7 @@ class Eraser(ContainerVerb, kw_only=True):
     async def clean(self, container: Container, *, volumes: bool, is_kept: bool = False) -> None:
         """Delete a removed container's links, snapshot, home and, with `volumes`, its volumes.
 
-        With `is_kept`, the root is only unmounted; the snapshot and home remain for the trash.
+        With `is_trashed`, the root is only unmounted; the snapshot and home remain for the trash.
         """
         await self._unlink(container.id)
         await (self.rootfs.abandon if is_kept else self.rootfs.remove)(container.id)
@@ -96,11 +99,11 @@ class Eraser(ContainerVerb, kw_only=True):
         for other in self.registry.linking():
             if any(link.container_id == identifier for link in other.links):
                 kept = tuple(link for link in other.links if link.container_id != identifier)
-                with suppress(NoSuchContainer):  # removed just now
+                with suppress(NoSuchContainer):  # removed concurrently
                     await self.registry.update(other.id, partial(replace, links=kept))
 
     async def _remove_volumes(self, container: Container) -> None:
-        """Remove the container's anonymous volumes that no other container uses."""
+        """Remove the container's anonymous volumes; disown those that are still in use."""
         for point in container.mounts:
             if point.own and point.name:
                 try:

@@ -26,7 +26,7 @@ def name_owner(host: HostSettings) -> str:
 
 
 def change_owner(host: HostSettings, heir: str) -> HostSettings:
-    """Return the settings with `heir` replacing the namespace owner (see `name_owner`)."""
+    """Return the settings with `new_owner` replacing the namespace owner."""
     former = f"container:{name_owner(host)}"
     changes: dict[str, Any] = {  # mypy can't match the keys with the fields
         mode: f"container:{heir}"
@@ -67,7 +67,7 @@ def find_network_owner(container: Container, find: Find) -> Container | None:
 
 
 def needs(container: Container, other: ContainerId, find: Find) -> bool:
-    """Return whether the container can't run without `other`, directly or through others."""
+    """Return whether the container depends on `dependency_id`, directly or transitively."""
     seen: set[ContainerId] = set()
     pending = [container]
     while pending:
@@ -110,7 +110,7 @@ def map_dependencies(
 
 
 def group_to_stop(containers: Sequence[Container], find: Find) -> Iterator[Sequence[Container]]:
-    """Yield groups of containers, users before the containers they use; a cycle is one group."""
+    """Yield groups of containers, dependents first; a cycle and its dependencies are one group."""
     uses = map_dependencies(containers, find)
     left = {container.id: container for container in containers}
     while left:

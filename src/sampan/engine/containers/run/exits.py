@@ -1,10 +1,10 @@
 """Handle a container's exit, in this order:
 
-    task ended -> a failure diagnosed -> state committed -> event `die`
-    -> network released and, with AutoRemove, the record removed, or else the last log lines
-       given to the recorder: concurrently -> waiters told
-    -> (AutoRemove) event `destroy`, removal waiters told
-    -> root unmounted, task deleted, disk cleaned
+    task exited -> failure diagnosed -> state committed -> event `die`
+    -> concurrently: network released; record removed (AutoRemove), or else the last log lines
+       passed to the recorder -> waiters notified
+    -> (AutoRemove) event `destroy`, removal waiters notified
+    -> root unmounted, task deleted, files deleted
 
 The last line takes longest, and clients need not wait for it. The lifecycle lock is held until it
 is done, so the next operation (start, remove, cp) finds a consistent state.
@@ -63,7 +63,7 @@ class ExitHandler(ContainerVerb, kw_only=True):
     ) -> RestartDecision:
         """Commit the end of a run and release its resources; return the restart decision.
 
-        `seen` is False if no monitor has recorded the end, as after a reboot.
+        `is_recorded` is False if no monitor has recorded the exit, as after a reboot.
 
         Takes the lifecycle lock, publishes `die`, notifies waiters and applies AutoRemove.
         """
@@ -80,7 +80,7 @@ class ExitHandler(ContainerVerb, kw_only=True):
             with span("end.commit"):
                 after, saved = await self._commit(before, status, decision, unsaved=auto_remove)
             self.probes.stop(identifier)
-            with caused_by(ENGINE):  # not the client that has started it
+            with caused_by(ENGINE):  # not the client that started the container
                 self._publish_die(before, after, status)
             self.live.tasks.pop(identifier, None)
             ending = [self.resources.disconnect(before)]
@@ -101,6 +101,7 @@ class ExitHandler(ContainerVerb, kw_only=True):
                 elif auto_remove:
                     self.eraser.tell(after)
                 await self.resources.release(before)
+                # If the state wasn't saved, retain the exit file for the next daemon.
                 if task is not None and saved:
                     await run_shielded(task.delete, what="delete task")
                 if auto_remove:
@@ -132,6 +133,7 @@ class ExitHandler(ContainerVerb, kw_only=True):
         self.events.note_end(container, replace(end, lines=lines))
 
     def _publish_die(self, before: Container, after: Container, status: ExitStatus) -> None:
+        """Publish `die`, preceded by `oom` if an OOM kill has not been reported yet."""
         if status.oom_killed and not status.oom_told:
             self.publish(after, "oom")
         seconds = record.count_run_seconds(before, now_ns=status.exited_ns)

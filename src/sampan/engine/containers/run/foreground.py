@@ -41,7 +41,7 @@ class AttachedRun(Struct, frozen=True):
             raise
 
     async def outcome(self) -> WaitOutcome:
-        """Wait for the container's end, and with `--rm` for its removal."""
+        """Wait for the container's exit, and with `--rm` for its removal."""
         outcome = await self._ticket.result()
         if self._exit.done():
             return replace(outcome, diagnosis=self._exit.result().diagnosis)

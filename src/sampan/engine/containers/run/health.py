@@ -1,7 +1,7 @@
 """Run health checks, with one probe loop per running container.
 
-The rules are in `health_rules`. Every probe is an exec with its own events. Results are shown at
-once; only a change of the status is committed, and published as `health_status: <status>`.
+The rules are in `health_rules`. Every probe is an exec with its own events. Results are visible
+immediately; only a change of the status is committed, and published as `health_status: <status>`.
 
 A container label selects the reaction to an unhealthy status: kill (so that the restart policy
 applies), restart or stop. One reaction runs at a time, and it is retried after the next failed
@@ -36,7 +36,7 @@ log = logging.getLogger(__name__)
 
 
 class Reactions(Protocol):
-    """The actions on an unhealthy container; stop.Stopper has them."""
+    """The actions on an unhealthy container; implemented by stop.Stopper."""
 
     async def stop(self, text: str) -> None: ...
     async def restart(self, text: str) -> None: ...
@@ -47,8 +47,8 @@ class HealthChecks(ContainerVerb, kw_only=True):
     """Runs a loop of probes for each running container that has a health check."""
 
     execs: Execs
-    get_reactions: Callable[[], Reactions]  # the Stopper is made later, since it needs us
-    probes: int = 0  # of all containers, since the start
+    get_reactions: Callable[[], Reactions]  # lazy, because Stopper depends on this class
+    probes: int = 0  # total for all containers since daemon startup
     failed_probes: int = 0
     _loops: dict[ContainerId, asyncio.Task[None]] = field(default_factory=dict)
     _reacting: set[ContainerId] = field(default_factory=set)
@@ -56,7 +56,9 @@ class HealthChecks(ContainerVerb, kw_only=True):
 
     @contextmanager
     def awaiting(self, container: Container) -> Iterator[None]:
-        """Probe a container at least every second during the block, and count no failures."""
+        """Probe a container at least every second during the block, and ignore failures while its
+        status is `starting`.
+        """
         self._awaited.add(container.id)
         self.watch(container)
         try:
@@ -70,7 +72,7 @@ class HealthChecks(ContainerVerb, kw_only=True):
         self.stop(container.id)
         if probe is not None and container.state.health is not None:
             loop = self._probe_forever(container.id, container.state.started_ns, probe)
-            with caused_by(HEALTH_CHECK, lasting=True):  # also of the ends of its execs
+            with caused_by(HEALTH_CHECK, lasting=True):  # also covers its execs' exit events
                 task = self.background.spawn(loop, what=f"health {container.id}")
             self._loops[container.id] = task
 
@@ -147,10 +149,10 @@ class HealthChecks(ContainerVerb, kw_only=True):
         if health.status == HEALTH_UNHEALTHY:
             self._react(container)
 
-    # --- what is done about it ------------------------------------------------------------------
+    # --- reactions ------------------------------------------------------------------------------
 
     def _react(self, container: Container) -> None:
-        """Begin the kill, restart or stop that an unhealthy container's label asks for."""
+        """Spawn the kill, restart or stop that the unhealthy container's label selects."""
         reaction = container.own_labels.get(HEALTH_ON_FAILURE, "none")
         if reaction == "none" or container.succession or container.id in self._reacting:
             return
@@ -164,7 +166,7 @@ class HealthChecks(ContainerVerb, kw_only=True):
         """Kill, restart or stop an unhealthy container, as `reaction` says."""
         reactions = self.get_reactions()
         try:
-            with caused_by(HEALTH_CHECK):  # which mustn't last into the next run
+            with caused_by(HEALTH_CHECK):  # not persistent: must not outlast the reaction
                 match reaction:
                     case "kill":
                         await reactions.end_by_force(identifier)

@@ -47,7 +47,7 @@ class Probe(Struct, frozen=True):
 def make_probe(config: HealthConfig | None, shell: Sequence[str] | None) -> Probe | None:
     """Return the probe of a health configuration; None for none, `NONE` or an unknown kind.
 
-    An image may say anything here, so durations below the minimum become the defaults.
+    An image's values are not validated, so durations below the minimum become the defaults.
     """
     if config is None or not config.Test or config.Test[0] == "NONE":
         return None
@@ -69,7 +69,7 @@ def make_probe(config: HealthConfig | None, shell: Sequence[str] | None) -> Prob
 
 
 def read_output(output: bytes) -> str:
-    """Return a probe's output as text, cut as Docker cuts it."""
+    """Return a probe's output as text, truncated as in Docker."""
     more = "..." if len(output) > KEPT_OUTPUT_BYTES else ""
     return output[:KEPT_OUTPUT_BYTES].decode(errors="replace") + more
 
@@ -104,7 +104,7 @@ def pause_before_next_ns(health: Health, probe: Probe, *, age_ns: int) -> int:
 
 
 def choose_awaited_pause_ns(health: Health, *, age_ns: int) -> int:
-    """Return the longest pause between probes while an update waits; it grows with the age."""
+    """Return the maximum delay between probes while an update waits; it grows with the age."""
     if health.status != HEALTH_STARTING:
         return LONGEST_AWAITED_PAUSE_NS
     return min(max(age_ns // 2, SHORTEST_AWAITED_PAUSE_NS), LONGEST_AWAITED_PAUSE_NS)

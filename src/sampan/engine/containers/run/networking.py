@@ -78,7 +78,11 @@ class Networking(ContainerVerb, kw_only=True):
     # --- start ------------------------------------------------------------------------------------
 
     async def connect(self, container: Container) -> Connected:
-        """Make the sandbox, join every network, publish the ports; on failure nothing is left."""
+        """Create the sandbox, join every network and publish the ports; undo all on failure.
+
+        Publishes `connect` events. In `container:` mode, only returns the target's namespace, and
+        raises NotFound or Conflict if the target is missing or not running.
+        """
         name = parse_container_mode(container.host.NetworkMode)
         if name is not None:
             if self.registry.get(name).id == container.id:
@@ -149,11 +153,14 @@ class Networking(ContainerVerb, kw_only=True):
         attachment: NetworkMembership,
         unmade: NewSandbox | None,
     ) -> NetworkMembership:
-        """Join a network. An engine without a default bridge leaves the endpoint out."""
+        """Join a network by id, or by name if it was recreated. Raises NoSuchNetwork.
+
+        On an engine without a default bridge, the bridge membership gets no endpoint.
+        """
         asked = make_endpoint_request(name, attachment.asked, container.config, container.host)
         if container.own_config is None:  # created by the first release
             asked = replace(asked, may_share_mac=True)
-        own_name = container.known_name  # with the name a successor gets the old one's address
+        own_name = container.known_name  # a successor gets its predecessor's address by name
         if _is_withheld(container):
             own_name = container.name
             asked = replace(asked, aliases=(), hostname="")
@@ -190,10 +197,13 @@ class Networking(ContainerVerb, kw_only=True):
             kind = next((kind for kind in KINDS if isinstance(error, kind)), errors.Internal)
             raise kind(message, hint=error.hint) from error
 
-    # --- end --------------------------------------------------------------------------------------
+    # --- exit -------------------------------------------------------------------------------------
 
     async def disconnect(self, container: Container) -> None:
-        """Remove the sandbox of a run, given the record from before its end. Idempotent."""
+        """Remove a run's sandbox and publish `disconnect` events. Idempotent.
+
+        `container` is the record from before the exit.
+        """
         if parse_container_mode(container.host.NetworkMode) is not None:
             return
         await self.service.destroy_sandbox(container.id)
@@ -217,7 +227,7 @@ class Networking(ContainerVerb, kw_only=True):
         ]
         await self.service.restore(
             container.id,
-            endpoints,  # none, if it has left them all: it may join others
+            endpoints,  # may be empty; the container can still join others
             container.ports,
             dns=tuple(container.host.Dns or ()),
             sees_rules=_can_change_rules(container.host),
@@ -235,12 +245,12 @@ class Networking(ContainerVerb, kw_only=True):
 
 
 def _is_withheld(container: Container) -> bool:
-    """Return whether another container has this one's aliases and ports, in a replacement."""
+    """Return whether the container's counterpart in an update has its aliases and ports."""
     return container.succession is not None and container.succession.role in {BESIDE, RETIRED}
 
 
 def _can_change_rules(host: HostSettings) -> bool:
-    """Return whether programs in the container can list and change its firewall rules."""
+    """Return whether processes in the container can list and change its firewall rules."""
     added = {name.upper().removeprefix("CAP_") for name in host.CapAdd or ()}
     return host.Privileged or bool(added & {"ALL", "NET_ADMIN"})
 

@@ -33,7 +33,7 @@ from sampan.lib.units import NANOS
 
 log = logging.getLogger(__name__)
 
-SETTLE_NS = NANOS  # a client that restarts the sharers itself begins in this time
+SETTLE_NS = NANOS  # time for a client to restart the sharers itself
 VERDICT_NS = 60 * NANOS  # the owner's health may depend on its sharers
 LOOK_AGAIN_S = 0.2
 NAMES_KEPT = 8
@@ -45,7 +45,7 @@ class Reconnector(ContainerVerb, kw_only=True):
     _active: set[ContainerId] = field(default_factory=set)
 
     def wake(self) -> None:
-        """Check all sharers in the background, each in a task of its own."""
+        """Check all sharers in the background, each in its own task."""
         for container in self.registry.list_all():
             if name_owner(container.host):
                 self._due.add(container.id)
@@ -153,7 +153,10 @@ def _end_reconnecting(sharer: Container) -> Container:
 
 
 def _is_ready(owner: Container) -> bool:
-    """Return whether the owner has run for SETTLE_NS, or VERDICT_NS if its health is `starting`."""
+    """Return whether the owner has run long enough for its sharers to be restarted.
+
+    That is `OWNER_SETTLE_NS`, or `OWNER_HEALTH_TIMEOUT_NS` while its health is `starting`.
+    """
     health = owner.state.health
     wait_ns = VERDICT_NS if health and health.status == HEALTH_STARTING else SETTLE_NS
     return not 0 <= gotime.now_ns() - owner.state.started_ns < wait_ns
@@ -167,5 +170,5 @@ def _have_same_namespace(sharer: Container, owner: Container) -> bool:
             Path(f"/proc/{container.state.pid}/ns/{kind}") for container in (sharer, owner)
         )
         return first.readlink() == second.readlink()
-    except OSError:  # a process has ended
+    except OSError:  # a process has exited
         return False

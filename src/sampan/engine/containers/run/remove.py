@@ -27,7 +27,7 @@ from sampan.lib.ids import ContainerId
 from sampan.wire.filters import Filters, InvalidFilter
 
 ATTEMPTS = 5  # for a forced removal that races with repeated starts
-PRUNED_AT_ONCE = 8  # their commits wait for the disk together
+PRUNED_AT_ONCE = 8  # their commits share disk syncs
 PRUNE_FILTERS = ("label", "label!", "until")
 
 
@@ -59,7 +59,7 @@ class Remover(ContainerVerb, kw_only=True):
     ) -> None:
         """Remove a container, killing it first with `force`; with `link`, only that link.
 
-        Raises NoSuchContainer, CannotRemove (it runs) and RemovalInProgress.
+        Raises NoSuchContainer, CannotRemove (running) and RemovalInProgress.
 
         Also removes its hidden counterpart in an update and, with `volumes`, its anonymous volumes.
         """
@@ -76,7 +76,7 @@ class Remover(ContainerVerb, kw_only=True):
                 await self._kill(container)
             async with self.registry.lock(container.id):
                 present = self.registry.find(container.id)
-                if present is None:  # AutoRemove was quicker
+                if present is None:  # AutoRemove has already removed it
                     return
                 if not present.state.running:
                     await pass_point(StoppingPoint.REMOVING)
@@ -84,13 +84,13 @@ class Remover(ContainerVerb, kw_only=True):
             if not present.state.running:
                 await self._remove_hidden(present.id, volumes=volumes)
                 return
-            container = present  # somebody has started it again
+            container = present  # it was started again
         raise CannotRemove(container)
 
     async def _remove_hidden(self, identifier: ContainerId, *, volumes: bool) -> None:
         """Remove a container's counterpart in an unfinished update, which no list shows."""
         for hidden in self.registry.list_counterparts(identifier):
-            with suppress(NotFound, RemovalInProgress):  # the update has noticed, too
+            with suppress(NotFound, RemovalInProgress):  # the update is removing it too
                 await self.remove(hidden.id, force=True, volumes=volumes)
 
     async def _kill(self, container: Container) -> None:
@@ -104,7 +104,7 @@ class Remover(ContainerVerb, kw_only=True):
             await self.stopper.end_by_force(container.id)
 
     async def _remove_link(self, text: str) -> None:
-        """Remove the link that `text` names as /parent/alias."""
+        """Remove the link at `link_path`, /parent/alias. Raises Conflict or NotFound."""
         parent_name, slash, alias = text.strip("/").partition("/")
         if not slash:
             raise Conflict("Conflict, cannot remove the default link name of the container")

@@ -60,7 +60,7 @@ class Restarts:
     # `docker restart` ends a run that neither a policy nor AutoRemove may act upon.
 
     def hold(self, identifier: ContainerId, *, starts_again: bool = False) -> None:
-        """Keep restart policy and AutoRemove from acting on the container until `let_go`."""
+        """Suspend the container's restart policy and AutoRemove until `resume`."""
         self._held[identifier] = starts_again
 
     def is_held(self, identifier: ContainerId) -> bool:
@@ -68,7 +68,7 @@ class Restarts:
         return identifier in self._held
 
     def starts_again(self, identifier: ContainerId) -> bool:
-        """Return whether the container is held for a restart."""
+        """Return whether the container is suspended for a restart."""
         return self._held.get(identifier, False)
 
     def let_go(self, identifier: ContainerId) -> None:

@@ -2,11 +2,11 @@
 
 For every container, in the order of creation (a shared namespace's owner comes first)::
 
-    task lives               adopt it: networks, ports, root mount, health, its end
-    task ended meanwhile     handle that end as usual (die, policy, AutoRemove)
-    neither, record says up  the host was rebooted: it ended, 137
-    not running              AutoRemove removes it; its policy may start it
-    removing                 finish the removal
+    task is running            adopt it: networks, ports, root mount, health checks, exit
+    task has exited            handle the exit as usual (die, restart policy, AutoRemove)
+    no task, but has a pid     the host was rebooted: record exit code 137
+    not running                AutoRemove removes it; its restart policy may start it
+    removing                   finish the removal
 
 Orphaned container directories, snapshots, mounts, task directories and anonymous volumes are then
 removed. Every step is idempotent, because the daemon may crash here too.
@@ -51,7 +51,11 @@ class Restorer(ContainerVerb, kw_only=True):
     updater: Updater
 
     async def restore(self) -> None:
-        """Reconcile all containers with the host. Call once, before clients are served."""
+        """Reconcile all containers with the host. Call once, before clients are served.
+
+        A container that fails to restore is logged and skipped. Restart policies start their
+        containers in the background.
+        """
         running: set[ContainerId] = set()
         starts: list[tuple[Container, RestartDecision]] = []
         trashed = await self.starter.eraser.keeper.settle()
@@ -97,7 +101,10 @@ class Restorer(ContainerVerb, kw_only=True):
         return replace(container, mounts=mounts, log_path=log_path)
 
     async def _reach(self) -> dict[ContainerId, Reached]:
-        """Ask the monitors of an earlier daemon, many at once, for their task or exit status."""
+        """Query the earlier daemon's monitors concurrently for their task or exit status.
+
+        A failure is returned as that container's result, not raised.
+        """
         room = asyncio.Semaphore(REACHED_AT_ONCE)
 
         async def reach(container: Container) -> ContainerTask | ExitStatus | None:
@@ -116,7 +123,7 @@ class Restorer(ContainerVerb, kw_only=True):
     async def _restore(
         self, container: Container, monitor: Reached, running: set[ContainerId]
     ) -> RestartDecision | None:
-        """Adopt a container's run or handle its end; return whether to restart it."""
+        """Adopt a container's run or handle its exit; return the restart decision, if any."""
         if isinstance(monitor, BaseException):
             raise monitor
         if isinstance(monitor, ContainerTask):
@@ -136,9 +143,9 @@ class Restorer(ContainerVerb, kw_only=True):
     # --- running ----------------------------------------------------------------------------------
 
     async def _adopt(self, container: Container, task: ContainerTask) -> bool:
-        """Take over a running task; end it and return False if its start wasn't committed."""
+        """Adopt a running task; kill it and return False if its start wasn't committed."""
         if not container.state.pid:
-            # launched, but the start was never committed: nobody was told that it runs
+            # The process was launched, but the start was never committed or reported.
             log.info(fields("container.start_undone", id=container.id))
             await task.end()
             await self._remove_unstarted(container)
@@ -150,7 +157,7 @@ class Restorer(ContainerVerb, kw_only=True):
             log.warning(fields("container.network_lost", id=container.id, why=error.message))
         if container.state.paused:
             with suppress(SampanError):
-                await task.pause()  # see pause.py: it may have been caught in between
+                await task.pause()  # the daemon may have crashed mid-pause (pause.py)
         elif container.state.frozen:
             with suppress(SampanError):  # its monitor has usually done so
                 await task.resume()
@@ -161,15 +168,15 @@ class Restorer(ContainerVerb, kw_only=True):
             await self.updater.undo_unfinished(container)
         return True
 
-    # --- ended ------------------------------------------------------------------------------------
+    # --- exited -----------------------------------------------------------------------------------
 
     async def _handle_end(
         self, container: Container, status: ExitStatus, *, seen: bool = True
     ) -> RestartDecision | None:
-        """Handle a run that ended without a daemon; `seen` is False after a reboot."""
+        """Handle an exit that happened without a daemon; `is_recorded` is False after a reboot."""
         spec = self.resources.task_files.spec(container)
         if not container.state.pid and not container.state.restarting:
-            # its start was never committed, nor seen by anybody
+            # The start was never committed or reported.
             await self._remove_unstarted(container)
             await self.resources.tasks.discard(spec)
             return await self._restore_stopped(container)
@@ -187,9 +194,9 @@ class Restorer(ContainerVerb, kw_only=True):
 
     async def _restore_stopped(self, container: Container) -> RestartDecision | None:
         """Finish a stopped container's removal, or return its policy's decision at boot."""
-        if container.id not in self.registry:  # gone with its start
+        if container.id not in self.registry:  # removed along with its uncommitted start
             return None
-        if container.state.removing or container.auto_remove:  # never started, too: as with dockerd
+        if container.state.removing or container.auto_remove:  # even if never started, like dockerd
             await self.starter.eraser.erase(container, volumes=container.auto_remove)
             return None
         decision = _decide_at_boot(container, was_running=container.state.restarting)
@@ -205,7 +212,7 @@ class Restorer(ContainerVerb, kw_only=True):
         present = {home.name for home in self.paths.homes.iterdir()}
         for container in self.registry.list_all():
             if container.id not in present:
-                with suppress(OSError):  # a full disk: this one can't be started, all others can
+                with suppress(OSError):  # a full disk must not block the other containers
                     self.paths.home(container.id).mkdir(exist_ok=True, mode=0o710)
 
     def _clean_files(self, running: set[ContainerId], trashed: set[str]) -> None:
@@ -226,7 +233,7 @@ class Restorer(ContainerVerb, kw_only=True):
         self.volumes.sweep(owners, self.registry.volumes_in_use())
 
     async def _discard_tasks(self, running: set[ContainerId]) -> None:
-        """Remove the task directories that belong to no run, and the runtime's state of them."""
+        """Remove the task directories that belong to no run, and their runtime state."""
         for name in self._list_task_folders() - running:
             await self.resources.tasks.discard(
                 self.resources.task_files.bare_spec(ContainerId(name))

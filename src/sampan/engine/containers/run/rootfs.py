@@ -45,7 +45,7 @@ def _remove_mount_point(target: Path) -> None:
 
     After an incomplete unmount, such files would be user data.
     """
-    if not target.is_dir():  # what a volume's file was mounted on
+    if not target.is_dir():  # the mount point of a single file
         target.unlink()
         return
     for folder, _, _ in os.walk(target, topdown=False):
@@ -53,30 +53,37 @@ def _remove_mount_point(target: Path) -> None:
 
 
 class RootFilesystems(ContainerVerb, kw_only=True):
-    """Users and mounts by container. Works in worker threads, one step per container at a time."""
+    """Reference-counted root mounts by container.
+
+    Operations run in worker threads, one at a time for each container.
+    """
 
     snapshots: Snapshotter
-    group: int  # root's in the containers' user namespace, which must reach the mounts
+    group: int  # host gid of the remapped root, which needs access to the mounts
     is_shifted: Callable[[ContainerId], bool]
     _users: dict[ContainerId, int] = field(default_factory=dict)
-    _read_only: set[ContainerId] = field(default_factory=set)  # of the mounts
+    # Containers whose root is mounted read-only.
+    _read_only: set[ContainerId] = field(default_factory=set)
     _locks: KeyedLocks = field(default_factory=KeyedLocks)
 
     def prepare(self, chains: Mapping[ContainerId, ChainId | None]) -> None:
-        """Make the writable snapshots, all or none. Blocks."""
+        """Create the writable snapshots, all or none. Blocks."""
         self.snapshots.prepare_all(
             {SnapshotKey(image_id): chain for image_id, chain in chains.items()}
         )
 
     async def acquire(self, identifier: ContainerId, *, volatile: bool = False) -> Path:
-        """Count one more user of a container's root, mount it for the first, return its path."""
+        """Take a reference to a container's root, mounted writable, and return its path."""
         async with self._locks.hold(identifier):
             return await self._acquire(identifier, volatile)
 
     async def _acquire(
         self, identifier: ContainerId, volatile: bool, *, writing: bool = True
     ) -> Path:
-        """Count a user of the container's root, mounting it for the first; return its path."""
+        """Take a reference; mount the root if needed, or make it writable.
+
+        The lock must be held.
+        """
         if not self._users.get(identifier):
             await self.workers.run(self._mount, identifier, volatile, writing)
         elif writing and identifier in self._read_only:
@@ -90,7 +97,7 @@ class RootFilesystems(ContainerVerb, kw_only=True):
             await self._release(identifier)
 
     async def _release(self, identifier: ContainerId) -> None:
-        """Count one user fewer, and unmount the container's root after the last."""
+        """Drop a reference, and unmount the root after the last one. The lock must be held."""
         left = self._users.get(identifier, 0) - 1
         if left > 0:
             self._users[identifier] = left
@@ -115,10 +122,10 @@ class RootFilesystems(ContainerVerb, kw_only=True):
     async def viewed(
         self, identifier: ContainerId, view: Callable[[Path], Path], *, writing: bool = True
     ) -> AsyncIterator[Path]:
-        """Mount the root, call `view` on its path in a worker thread, and yield the result.
+        """Mount the root, call `create_view` on its path in a worker thread, and yield the result.
 
         The container cannot be removed between the mount and the call. Without `writing`, the mount
-        is read-only; if `view` fails with EROFS, it is retried on a writable mount.
+        is read-only; if `create_view` fails with EROFS, it is retried on a writable mount.
         """
         async with self._locks.hold(identifier):
             root = await self._acquire(identifier, volatile=False, writing=writing)
@@ -158,20 +165,20 @@ class RootFilesystems(ContainerVerb, kw_only=True):
                 try:
                     unmount_below(target)
                     _remove_mount_point(target)
-                except OSError as error:  # its id is never used again: no reason not to start
+                except OSError as error:  # harmless, because ids are never reused
                     log.warning(fields("mount not removed", path=target, reason=error))
         for identifier in running:
             self._link_as_docker(identifier)
         for name, homes in _DOCKERS_FOLDERS.items():
-            with suppress(OSError):  # it is there, or the disk is full
+            with suppress(OSError):  # it exists, or the disk is full
                 (self.paths.data_root / name).parent.mkdir(parents=True, exist_ok=True)
                 (self.paths.data_root / name).symlink_to(homes)
 
     def _link_as_docker(self, identifier: ContainerId) -> None:
-        """Name the writable layer as dockerd does: cAdvisor ignores a container without that."""
+        """Create the `mount-id` and `diff` entries that cAdvisor needs; ignore failures."""
         home = self.paths.home(identifier)
         if not os.path.lexists(home / "diff"):
-            with suppress(OSError, NotFound):  # a container starts without it, too
+            with suppress(OSError, NotFound):  # not required for a start
                 (home / "mount-id").write_text(identifier)
                 (home / "diff").symlink_to(os.path.relpath(self.snapshots.upper(identifier), home))
 
@@ -180,7 +187,7 @@ class RootFilesystems(ContainerVerb, kw_only=True):
         return self.snapshots.usage(identifier).size_bytes
 
     def _view(self, identifier: ContainerId, view: Callable[[Path], Path], root: Path) -> Path:
-        """Call `view` on the root; if it is read-only, make it writable and try again."""
+        """Call `create_view` on the root; after EROFS, make the mount writable and retry."""
         try:
             return view(root)
         except OSError as error:

@@ -35,7 +35,7 @@ class Acquired(Struct, frozen=True):
     rootfs: Path
     connected: Connected
     task: ContainerTask
-    mounts: tuple[MountPoint, ...]  # the record's, as the features have left them
+    mounts: tuple[MountPoint, ...]  # the record's mounts, as modified by the features
 
 
 class RunResources(Collaborator, kw_only=True):
@@ -79,7 +79,7 @@ class RunResources(Collaborator, kw_only=True):
         return Acquired(rootfs, connected, task, run.mounts)
 
     async def disconnect(self, container: Container) -> None:
-        """Free a run's addresses, names, ports and features, given its record before the end."""
+        """Free a run's addresses, names, ports and features, given its record before the exit."""
         for feature in self.features:
             feature.release(container)
         await run_shielded(partial(self.networking.disconnect, container), what="disconnect")
@@ -108,15 +108,15 @@ class RunResources(Collaborator, kw_only=True):
         work: Coroutine[Any, Any, Any],
         give_back: Callable[[Container], Awaitable[object]],
         container: Container,
-    ) -> Any:  # of several kinds: `acquire` knows which
-        """Await `work`, which acquires a resource, and register `give_back` on `undo`."""
+    ) -> Any:  # the type depends on the resource
+        """Await `work`, which acquires a resource, and register `release` on `undo`."""
         with span(f"start.{what}"):
             got = await work
         undo.push_async_callback(run_shielded, partial(give_back, container), what="undo a start")
         return got
 
     async def _get_task(self, undo: AsyncExitStack, container: Container) -> ContainerTask:
-        """Start the container's monitor, and register its end on `undo`."""
+        """Start the container's monitor, and register its termination on `undo`."""
         with span("start.monitor"):
             task = await self.tasks.begin(self.task_files.spec(container))
         undo.push_async_callback(run_shielded, task.end, what="undo a start")

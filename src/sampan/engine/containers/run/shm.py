@@ -1,7 +1,8 @@
 """Shared memory of `--ipc shareable`: a tmpfs of the host that other containers can join.
 
 `private` (the default) gets its tmpfs from the OCI runtime, `host` the host's, `container:x` that
-of x. One mount for the time of a run, at <exec-root>/shm/<id>, bound to the container's /dev/shm.
+of x. The tmpfs is mounted at <exec-root>/shm/<id> during a run, and bind-mounted to the container's
+/dev/shm.
 """
 
 from pathlib import Path

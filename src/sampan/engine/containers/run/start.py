@@ -1,4 +1,4 @@
-"""Starting a container, and following its run to the end.
+"""Starting a container, and supervising it until it exits.
 
     resources (root, networks, monitor, volumes: concurrently) -> files and config.json
     -> waiting clients connected -> process launched -> state committed -> event `start`
@@ -48,14 +48,14 @@ from sampan.runtime.task_spec import LaunchFailed
 
 log = logging.getLogger(__name__)
 
-FAILED = 128  # the exit code of a start that failed for other reasons than its command
-MANAGER_COMES_S = 1.0  # before a manager is asked again for an address
+FAILED = 128  # for start failures that are not caused by the command
+MANAGER_COMES_S = 1.0  # between address requests to a swarm manager
 RESTORE_POLL_S = 1.0  # between the attempts of a restart policy whose data is not restored yet
 OWNER_BEGINS_S = 1.0  # how long to wait for a dependency's start to be requested
 
 
 class CommandNotStarted(InvalidArgument):
-    """The command isn't there (127) or can't be invoked (126)."""
+    """The command was not found (127) or can't be invoked (126)."""
 
 
 class ContainerStarter(ContainerVerb, kw_only=True):
@@ -78,8 +78,9 @@ class ContainerStarter(ContainerVerb, kw_only=True):
         """
         container = self.registry.get(text)
         if self.claims.is_barred(container):
-            _check_startable(container)  # one that runs has nothing to wait for
-        async with self.claims.starting(container):  # from now on, and `_start` to its own end
+            _check_startable(container)  # fail now instead of waiting for the claim
+        # `_start` marks it too, to outlast a cancellation.
+        async with self.claims.starting(container):
             self.restarts.call_off(container.id)
             await self.background.finish(self._start(container.id), what="start")
 
@@ -134,11 +135,14 @@ class ContainerStarter(ContainerVerb, kw_only=True):
         return None
 
     async def _plan_retry(self, before: Container, error: SampanError) -> RestartDecision:
-        """Count a failed start as a run that ended at once: the policy decides what follows."""
+        """Decide whether to retry a failed start, log it, and mark the container as restarting.
+
+        It counts as an immediate exit, unless it only waits for a dependency or a swarm manager.
+        """
         identifier = before.id
         attempts = 0
         container = self.registry.get(identifier)
-        if self._awaits_owners(identifier):  # one ended again just now
+        if self._awaits_owners(identifier):  # a dependency has just exited again
             decision = RestartDecision(True, 0.0, "awaits another container")
         elif isinstance(error, NoPlace):
             decision = RestartDecision(True, MANAGER_COMES_S, "awaits a manager of the swarm")
@@ -164,7 +168,10 @@ class ContainerStarter(ContainerVerb, kw_only=True):
         return decision
 
     async def _launch(self, container: Container, *, by_user: bool) -> None:
-        """Acquire a run's resources, start the container and follow it; undo on failure."""
+        """Acquire a run's resources, start the container, publish `start` and supervise it.
+
+        On failure, releases the resources, records the error and raises it.
+        """
         await pass_point(StoppingPoint.STARTING)
         try:
             async with AsyncExitStack() as undo:
@@ -245,7 +252,7 @@ class ContainerStarter(ContainerVerb, kw_only=True):
     async def restart_after(self, identifier: ContainerId, delay_s: float) -> None:
         """Restart a container after `delay_s`, and again while that fails and its policy allows.
 
-        Containers whose namespaces this one shares come first.
+        Waits for dependencies that are starting or restarting. Returns if the restart is cancelled.
         """
         decision: RestartDecision | None = RestartDecision(True, delay_s, "")
         while decision and decision.restart:
@@ -286,7 +293,7 @@ def _check_startable(container: Container) -> None:
 
 
 def _explain(error: Exception) -> tuple[Exception, int]:
-    """Return the error that a failed start answers, and the exit code that inspect shows."""
+    """Return the client's error for a failed start, and the exit code that inspect shows."""
     if isinstance(error, OSError):
         return SystemFailed(error), FAILED
     if not isinstance(error, LaunchFailed):

@@ -2,8 +2,8 @@
 
 During a start, the record still shows a stopped container. A stop that trusted the record would do
 nothing, and the container would keep running. Operations that depend on the state therefore call
-`settle` first. The wait has a timeout, because a start can hang, for example on a mount of an
-unreachable server.
+`wait_for_start` first. The wait has a timeout, because a start can hang, for example on a mount of
+an unreachable server.
 
 The state is in memory, since no start outlives its daemon. Use on the event loop only.
 """
@@ -30,7 +30,7 @@ class StillStarting(Unavailable):
 
 
 class Starts:
-    """`patience_s` is how long `settle` waits for one start."""
+    """The starts in progress. `timeout_s` limits how long `wait_for_start` waits."""
 
     def __init__(self, *, patience_s: float = PATIENCE_S) -> None:
         self._patience_s = patience_s
@@ -72,7 +72,7 @@ class Starts:
         return registry.get(container.id)
 
     async def until(self, condition: Callable[[], bool], limit_s: float | None = None) -> bool:
-        """Wait up to `limit_s` for `condition`, and return its final value.
+        """Wait up to `timeout_s` for `condition`, and return its final value.
 
         The condition is checked at each `wake_waiters`, and at least every LOOK_AGAIN_S.
         """

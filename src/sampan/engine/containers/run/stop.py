@@ -36,7 +36,7 @@ from sampan.runtime.signals import InvalidSignal, parse_signal
 
 log = logging.getLogger(__name__)
 
-KILL_TIMEOUT_S = 30.0  # a killed process that stays is stuck in the kernel
+KILL_TIMEOUT_S = 30.0  # a process that survives this long is stuck in the kernel
 
 
 class CannotKill(Conflict):
@@ -45,7 +45,7 @@ class CannotKill(Conflict):
 
 
 class Stopper(ContainerVerb, kw_only=True):
-    """`timeout_s`: from the stop signal to SIGKILL, for containers that don't set it themselves."""
+    """Stops containers. `timeout_s` is the default grace period before SIGKILL."""
 
     restarts: Restarts
     starter: ContainerStarter
@@ -54,7 +54,7 @@ class Stopper(ContainerVerb, kw_only=True):
     async def stop(
         self, text: str, timeout_s: int | None = None, signal_name: str | None = None
     ) -> None:
-        """Send the stop signal, and SIGKILL after the timeout (negative: never); wait for the end.
+        """Send the stop signal, and SIGKILL after the timeout (negative: never); wait for exit.
 
         Marks the container as manually stopped, and publishes `stop`. Raises NoSuchContainer,
         NotModified if it is not running, and Internal if it survives SIGKILL.
@@ -88,22 +88,30 @@ class Stopper(ContainerVerb, kw_only=True):
             await self._call_off(container.id)
         if is_ending(container, number):
             await self.live.announce_stop(container.id)
-        await self._send(container, number)  # also when its next run had begun already
+        await self._send(container, number)  # its next run may already have started
 
     async def restart(
         self, text: str, timeout_s: int | None = None, signal_name: str | None = None
     ) -> None:
-        """Stop, if it runs, and start; AutoRemove and policies don't act in between."""
+        """Stop the container if it is running, start it, and publish `restart`.
+
+        AutoRemove and the restart policy do not act in between. Raises the errors of a stop or a
+        start.
+        """
         container = await self.wait_settled(text)
         await self.interrupt(container, timeout_s, signal_name)
-        with suppress(NotModified):  # somebody else has started it
+        with suppress(NotModified):  # another client has started it
             await self.starter.start(container.id)
         self._publish(container.id, "restart")
 
     async def interrupt(
         self, container: Container, timeout_s: int | None = None, signal_name: str | None = None
     ) -> None:
-        """Stop a container that is to be started again; AutoRemove and policies don't act."""
+        """Stop a container that will be started again, and publish `stop` if it was running.
+
+        AutoRemove and the restart policy do not act, and the container is not marked as manually
+        stopped.
+        """
         number = parse_signal(signal_name) if signal_name else choose_stop_signal(container)
         self.restarts.hold(container.id, starts_again=True)
         try:
@@ -115,14 +123,17 @@ class Stopper(ContainerVerb, kw_only=True):
             self.restarts.let_go(container.id)
 
     async def end_by_force(self, identifier: ContainerId) -> None:
-        """Send SIGKILL and wait until the end is handled; do nothing if it doesn't run."""
+        """Send SIGKILL and wait until the exit is handled; cancel a pending restart.
+
+        Does nothing for a stopped container. Does not mark the container as manually stopped.
+        """
         await self._end(identifier, int(signal.SIGKILL), None)
 
     async def stop_all(self, endless_s: float) -> None:
         """Stop all containers for shutdown, each after the containers that depend on it.
 
-        `endless_s` replaces an unlimited stop timeout. Extends systemd's timeout to cover the
-        stops, and logs failures. Restart policies apply again when the next daemon starts.
+        `fallback_timeout_s` replaces an unlimited stop timeout. Extends systemd's timeout to cover
+        the stops, and logs failures. Restart policies apply again when the next daemon starts.
         """
         running = [container for container in self.registry.list_all() if container.state.running]
         for container in running:
@@ -165,10 +176,10 @@ class Stopper(ContainerVerb, kw_only=True):
             )
         return await self.live.starts.wait_settled(self.registry, container.id)
 
-    # --- inside -----------------------------------------------------------------------------------
+    # --- internals --------------------------------------------------------------------------------
 
     async def _end(self, identifier: ContainerId, number: int, timeout_s: float | None) -> None:
-        """Send signal `number`, then SIGKILL after `timeout_s`, and wait for the end.
+        """Send `signum`, then SIGKILL after `timeout_s`, and wait for the exit.
 
         Cancels a pending restart, and thaws a paused container. Raises Internal if the process
         survives SIGKILL.
@@ -202,13 +213,13 @@ class Stopper(ContainerVerb, kw_only=True):
             ended.cancel()
 
     async def _note_timeout(self, container: Container, number: int, timeout_s: float) -> None:
-        """Tell the recorder that the next SIGKILL ends a grace period."""
+        """Diagnose the stop timeout and report it to the recorder."""
         symptom = Symptom(SymptomKind.STOP_TIMED_OUT, stop_signal=number)
         diagnosis = await self.live.diagnose(container, symptom)
         self.events.note_failure(container, "stop_timed_out", diagnosis, seconds=f"{timeout_s:g}")
 
     def is_outgoing(self, container: Container) -> bool:
-        """Return whether an update, its undo or a reconnection is to end the container's run."""
+        """Return whether an update, its revert or a reconnection is going to stop the container."""
         if container.succession or is_reconnecting(container):
             return True
         roles = {half.part.role for half in self.registry.list_counterparts(container.id)}
@@ -216,9 +227,9 @@ class Stopper(ContainerVerb, kw_only=True):
         return record.AFTER in roles or is_stop_unfinished
 
     async def _interrupt_sharers(self, owner: Container) -> None:
-        """Stop the containers in an outgoing owner's PID namespace, before the kernel kills them.
+        """Stop the containers that share the PID namespace of an owner that is being replaced.
 
-        The reconnector starts them again after the update.
+        Otherwise the kernel would kill them. The reconnector starts them again after the update.
         """
         if not self.is_outgoing(owner):
             return
@@ -226,7 +237,7 @@ class Stopper(ContainerVerb, kw_only=True):
             is_inside = sharer.host.PidMode == f"container:{owner.id}"
             is_follower = name_owner(sharer.host) == owner.id and not sharer.auto_remove
             if is_inside and is_follower and sharer.state.pid:
-                with suppress(NoSuchContainer):  # the owner must stop all the same
+                with suppress(NoSuchContainer):  # the owner must stop regardless
                     await self.interrupt(await self.registry.update(sharer.id, _mark_reconnecting))
 
     async def _call_off(self, identifier: ContainerId) -> None:
@@ -239,7 +250,7 @@ class Stopper(ContainerVerb, kw_only=True):
                 await self.registry.update(identifier, record.cancel_restart)
 
     async def _send(self, container: Container, number: int) -> None:
-        """Send a signal and publish `kill`; ignore a process that has just ended."""
+        """Send a signal and publish `kill`; ignore a process that has just exited."""
         try:
             await self.live.task(container.id).kill(number)
         except (Conflict, Unavailable):
@@ -256,7 +267,7 @@ class Stopper(ContainerVerb, kw_only=True):
         self._publish(container.id, "unpause")
 
     def _choose_timeout_s(self, container: Container, asked: int | None) -> float | None:
-        """Return the seconds to wait for the container's end, None for ever."""
+        """Return the grace period before SIGKILL; None means no limit."""
         choices = (asked, container.config.StopTimeout, self.timeout_s)
         timeout = next(choice for choice in choices if choice is not None)
         return None if timeout < 0 else float(timeout)

@@ -33,7 +33,7 @@ _FIELDS = (
     *("CpuShares", "NanoCpus", "CpuPeriod", "CpuQuota", "CpuRealtimePeriod", "CpuRealtimeRuntime"),
     *("CpusetCpus", "CpusetMems", "BlkioWeight", *BLOCK_IO_FIELDS.values()),
 )
-_KINDS = {  # OCI's lists of devices: what `DeviceLimit` calls them
+_KINDS = {  # maps OCI device lists to `DeviceLimit` kinds
     "throttleReadBpsDevice": "rbps",
     "throttleWriteBpsDevice": "wbps",
     "throttleReadIOPSDevice": "riops",
@@ -52,7 +52,7 @@ class Updater(ContainerVerb, kw_only=True):
     facts: HostLimits
 
     async def update(self, text: str, request: UpdateRequest) -> Sequence[str]:
-        """Change a container's limits and restart policy; return warnings.
+        """Change a container's limits and restart policy, publish `update`, and return warnings.
 
         Raises NoSuchContainer, InvalidArgument and CannotUpdate.
         """
@@ -110,7 +110,7 @@ class Updater(ContainerVerb, kw_only=True):
         return host, warnings
 
     async def _apply(self, container: Container, before: HostSettings, after: HostSettings) -> None:
-        """Write the limits that differ between the settings to the container's cgroup."""
+        """Write the limits that differ to the container's cgroup. Raises CannotUpdate."""
         wanted = diff_limits(before, after)
         if wanted == CgroupLimits():
             return
@@ -130,7 +130,7 @@ def merge(container: Container, request: UpdateRequest) -> HostSettings:
         name: value for name in _FIELDS if (value := getattr(request, name)) not in _ABSENT
     }
     changes |= {name: [] for name in BLOCK_IO_FIELDS.values() if getattr(request, name) == []}
-    if request.PidsLimit is not None:  # 0 and everything below lift it
+    if request.PidsLimit is not None:  # 0 or less removes the limit
         changes["PidsLimit"] = max(0, request.PidsLimit)
     if request.RestartPolicy.Name:
         changes["RestartPolicy"] = request.RestartPolicy
@@ -200,7 +200,7 @@ def diff_limits(before: Resources, after: Resources) -> CgroupLimits:
 
 
 def _list_changed_devices(before: Resources, after: Resources) -> Iterator[DeviceLimit]:
-    """Yield the device limits that change; an empty list lifts all of its kind.
+    """Yield the device limits that change; an empty list removes all limits of its kind.
 
     A device that is merely left out keeps its limit until the next start, as with runc.
     """

@@ -1,7 +1,7 @@
-"""Waiting for a container to end: registered first, awaited later.
+"""`docker wait`: a wait is registered first, and awaited later.
 
-Clients send the wait before the start and must see its headers at once; `Waiter.register` finds out
-at once whether the container exists, the ticket's `result` blocks.
+Clients send the wait before the start and must see its headers immediately. `Waiter.register`
+therefore only checks that the container exists, and `WaitHandle.result` does the waiting.
 """
 
 import asyncio
@@ -28,13 +28,14 @@ class InvalidCondition(InvalidArgument):
 
 
 class WaitHandle(Struct, frozen=True):
-    """One wait. `cancel` when the client goes away."""
+    """One registered wait. Call `cancel` when the client disconnects."""
 
     _future: asyncio.Future[WaitOutcome]
     _on_result: Callable[[], None]
 
     async def result(self) -> WaitOutcome:
-        """Wait until the container has ended as awaited, and return the outcome."""
+        """Wait until the condition is met, report the wait to the recorder, and return the outcome.
+        """
         outcome = await asyncio.shield(self._future)
         self._on_result()
         return outcome
@@ -54,7 +55,7 @@ class Waiter(ContainerVerb):
     def _note_awaited(self, container: Container) -> None:
         """Record that a client received the exit status, which never happens with `run -d`."""
         if not container.auto_remove:
-            self.note(container, "wait")  # a run that a client awaits and removes is no problem
+            self.note(container, "wait")  # awaited, then removed: not a problem
 
     def _begin(self, container: Container, condition: str) -> asyncio.Future[WaitOutcome]:
         if condition == REMOVED:

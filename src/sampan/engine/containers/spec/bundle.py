@@ -1,7 +1,7 @@
 """Writes a run's files: the container's /etc files and the OCI runtime's config.json.
 
 The input of the pure spec builder is gathered here: the user in the container's own passwd,
-namespaces of other containers, links, devices, the seccomp profile. The bundle lies in the task's
+namespaces of other containers, links, devices, the seccomp profile. The bundle is in the task's
 directory and is removed with it.
 """
 
@@ -59,7 +59,7 @@ class LinkFacts(Struct, frozen=True):
 
 
 class BundleWriter(ContainerVerb, kw_only=True):
-    """`init_path` is the host's tini; `default_ulimits` the daemon's."""
+    """`init_path` is the host's tini; `default_ulimits` are the daemon's defaults."""
 
     networking: Networking
     files: EtcFiles
@@ -72,9 +72,10 @@ class BundleWriter(ContainerVerb, kw_only=True):
     remapping: Remapping = NO_REMAPPING
 
     async def write(self, container: Container, acquired: Acquired) -> WrittenBundle:
-        """Write the /etc files and config.json of a run.
+        """Write the /etc files and config.json of a run, and create missing bind sources.
 
-        Raises UnknownUser, NoSuchDevice, Conflict (a container that it needs doesn't run).
+        The caller closes the result's `held` after the launch. Raises UnknownUser, NoSuchDevice,
+        Conflict (a dependency is not running), and mount and namespace errors.
         """
         config = self._resolve_config(container)
         files: tuple[str, ...] = ()
@@ -121,10 +122,10 @@ class BundleWriter(ContainerVerb, kw_only=True):
         return LinkFacts(tuple(hosts), tuple(env))
 
     async def refresh_hosts(self, container: Container) -> None:
-        """Write /etc/hosts of a running container again: its networks or links have changed."""
+        """Rewrite a running container's /etc/hosts, unless a link target is stopped or removed."""
         try:
             link_facts = self._resolve_links(container)
-        except (Conflict, NotFound):  # one of its links is down or gone: the old line may stay
+        except (Conflict, NotFound):  # keep the old entries
             return
         facts = self._gather_etc_facts(container, link_facts)
         await self.workers.run(self.files.write_hosts, container, facts)

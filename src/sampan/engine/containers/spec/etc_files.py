@@ -25,7 +25,7 @@ from sampan.network.model import HOST, NameSettings
 HOST_HOSTS = Path("/etc/hosts")
 _KERNEL_IPV6 = Path("/proc/sys/net/ipv6")
 NO_NAMES = NameSettings()
-_MAX_BYTES = 1 << 20  # of a file that the container may have filled
+_MAX_BYTES = 1 << 20  # read limit, because the container can write these files
 
 
 EtcPaths = Sequence[tuple[Path, str]]  # each file's path on the host and in the container
@@ -34,7 +34,7 @@ EtcPaths = Sequence[tuple[Path, str]]  # each file's path on the host and in the
 def find_etc_paths(
     container: Container, registry: ContainerRegistry, paths: ContainerPaths
 ) -> EtcPaths:
-    """Return the files of the container whose network it has. Raises NoSuchContainer."""
+    """Return the /etc files of the container's network owner. Raises NoSuchContainer."""
     owner = find_network_owner(container, registry.get) or container
     etc_paths = paths.resolv_conf(owner.id), paths.hostname(owner.id), paths.hosts(owner.id)
     return [(path, f"/etc/{path.name}") for path in etc_paths]

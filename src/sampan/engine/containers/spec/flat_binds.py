@@ -20,7 +20,7 @@ _MENDED = (1, 9)
 
 
 def find_flat(runtimes: Runtimes) -> frozenset[str]:
-    """Return the runtime names ("" for the default) that mean a crun before 1.9. Blocks."""
+    """Return the runtime names ("" for the default) that refer to a crun before 1.9. Blocks."""
     flat_runtimes = {name for name, runtime in runtimes.list().items() if _is_flat(runtime.path)}
     return frozenset({*flat_runtimes, ""} if runtimes.default in flat_runtimes else flat_runtimes)
 
@@ -36,9 +36,9 @@ def _is_flat(program: str) -> bool:
 def with_mounts_below(
     mounts: Iterable[SpecMount], own: Path, root: tuple[int, int]
 ) -> tuple[SpecMount, ...]:
-    """Add a bind for each mount below a recursive bind, except the engine's under `own`.
+    """Add a bind for each mount below a recursive bind, except those under `engine_dir`.
 
-    `root` is the uid and gid of the container's root on the host.
+    `root_ids` are the uid and gid of the container's root on the host.
     """
     all_mounts: list[SpecMount] = []
     for mount in mounts:
@@ -50,7 +50,7 @@ def with_mounts_below(
 
 
 def _bind_below(mount: SpecMount, own: Path, root: tuple[int, int]) -> Iterator[SpecMount]:
-    """Yield a bind for each submount of the source that `root` can reach, outside `own`."""
+    """Yield a bind for each submount outside `engine_dir` that the container's root can reach."""
     source = Path(mount.source).resolve()
     options = tuple(_OWN_WORDS.get(word, word) for word in mount.options)
     for point in dict.fromkeys(map(Path, list_mounts_below(source))):
@@ -77,4 +77,4 @@ def _can_enter(folder: Path, user: tuple[int, int]) -> bool:
     return bool(directory_stat.st_mode & wanted)
 
 
-_OWN_WORDS = {"rbind": "bind", "rro": "ro", "ro": "rw"}  # "ro" is for the uppermost alone
+_OWN_WORDS = {"rbind": "bind", "rro": "ro", "ro": "rw"}  # "ro" applies only to the top mount

@@ -79,7 +79,7 @@ class MountDestinations:
 
 
 def _read_link(sources: Mapping[Parts, str | None], place: Parts) -> str | None:
-    """Return the target of the symlink at `place`; None for other files and mount points."""
+    """Return the target of the symlink at `parts`; None for other files and mount points."""
     if place in sources:
         return None
     covered = next(length for length in range(len(place), -1, -1) if place[:length] in sources)
@@ -88,5 +88,5 @@ def _read_link(sources: Mapping[Parts, str | None], place: Parts) -> str | None:
         return None
     try:
         return os.readlink("/".join([source, *place[covered:]]))  # noqa: PTH115 - no Path needed
-    except OSError:  # not a link, or not there
+    except OSError:  # not a symlink, or missing
         return None

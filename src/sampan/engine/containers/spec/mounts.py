@@ -1,6 +1,6 @@
 """Convert a container's mounts to OCI runtime spec mounts.
 
-Parents come before what lies below them. /etc/resolv.conf, /etc/hostname and /etc/hosts are bound
+Parent mounts come before nested mounts. /etc/resolv.conf, /etc/hostname and /etc/hosts are bound
 in unless the user mounts something there.
 """
 
@@ -40,8 +40,8 @@ def build(
 ) -> tuple[SpecMount, ...]:
     """Return the container's mounts for config.json, parents first. Blocks.
 
-    Subpaths of volumes are mounted below `pins` until `held` is closed. `show` may replace each
-    mount's source (see shifted_volumes.py).
+    Subpaths of volumes are mounted below `pin_dir` until `stack` is closed. `map_mount` may replace
+    each mount's source (see shifted_volumes.py).
     """
     mounts = [_mount(show(_pinned(point, pins, held))) for point in container.mounts]
     mounts += [
@@ -62,10 +62,10 @@ def build(
 
 
 def with_modes(mounts: Sequence[SpecMount], rootfs: Path) -> tuple[SpecMount, ...]:
-    """Give each tmpfs without a mode that of the directory it covers, made if missing.
+    """Give each tmpfs without a mode the mode of the directory that it covers.
 
-    runc does so and crun doesn't; sshd and others refuse a /root or /run that everybody may write
-    to.
+    Creates that directory if it is missing. runc copies the mode and crun doesn't; sshd and others
+    refuse a world-writable /root or /run.
     """
     places = {f"{mount.destination}/" for mount in mounts}
     adjusted = []
@@ -79,7 +79,7 @@ def with_modes(mounts: Sequence[SpecMount], rootfs: Path) -> tuple[SpecMount, ..
 
 
 def _is_on_rootfs(destination: str, places: Collection[str]) -> bool:
-    """Return whether a destination lies below none of the other mounts in `places`."""
+    """Return whether a destination lies below none of the mounts in `destinations`."""
     return not any(f"{parent}/" in places for parent in PurePath(destination).parents)
 
 
@@ -118,8 +118,8 @@ def _mount(point: MountPoint) -> SpecMount:
         return SpecMount(
             "bind", source, point.destination, ("bind", propagation.removeprefix("r"), access)
         )
-    # a volume or a file has no mounts below; crun locks a volume only when its own mounts in it are
-    # made, and can't do it to a file at all
+    # A volume or a file has no submounts. crun makes a volume recursively read-only only after
+    # creating its own mounts in it, and cannot do so for a file.
     all_the_way = point.type == "bind" and point.read_only_below and Path(source).is_dir()
     if access == "ro" and all_the_way and has_recursive_attributes():
         access = "rro"
@@ -129,7 +129,7 @@ def _mount(point: MountPoint) -> SpecMount:
 def _pinned(point: MountPoint, pins: Path, held: ExitStack) -> MountPoint:
     """Bind a subpath to a private mount point, so that it cannot be swapped for a symlink.
 
-    The mount lasts until `held` closes. Raises NotFound if the subpath is inaccessible or resolves
+    The mount lasts until `stack` closes. Raises NotFound if the subpath is inaccessible or resolves
     outside the source.
     """
     if not point.subpath:
@@ -188,7 +188,7 @@ def check_mounted_files(container: Container) -> None:
 
 
 def make_sources(points: Iterable[MountPoint]) -> None:
-    """Make the missing host directories of `-v`; raise NoBindSource for others. Blocks."""
+    """Create the missing host directories of `-v`; raise NoBindSource for others. Blocks."""
     for point in points:
         if point.type != "bind":
             continue
@@ -206,7 +206,7 @@ def make_sources(points: Iterable[MountPoint]) -> None:
 
 
 def make_pin(folder: Path, *, directory: bool) -> Path:
-    """Make a temporary directory or file to mount on; a daemon's start removes leftovers."""
+    """Create a temporary mount point in `parent`; daemon startup removes leftovers."""
     if directory:
         return Path(tempfile.mkdtemp(prefix="pin-", dir=folder))
     descriptor, path = tempfile.mkstemp(prefix="pin-", dir=folder)

@@ -3,7 +3,7 @@
 --pid   host | container:<x>            --uts  host
 --ipc   private | shareable | host | none | container:<x>    --cgroupns  host | private
 
-With `userns-remap` all containers but those with `--userns=host` have one user namespace, so that
+With `userns-remap` all containers but those with `--userns=host` share one user namespace, so that
 they can share the other namespaces, which belong to it.
 """
 
@@ -102,7 +102,7 @@ class Namespaces(Collaborator, kw_only=True):
         return f"/proc/{self._get_running(name, 'PID').state.pid}/ns/pid"
 
     def _get_running(self, name: str, kind: str) -> Container:
-        """Return the running container whose `kind` namespace is to be joined, or raise."""
+        """Return the running container whose `kind` namespace is joined. Raises CannotJoin."""
         target = self.registry.find(name)
         if target is None:
             raise CannotJoin(kind, f"No such container: {name}")

@@ -1,8 +1,8 @@
-"""Chooses a container's seccomp profile; the latest ones stay resolved and compiled.
+"""Chooses a container's seccomp profile; recently used profiles are cached in compiled form.
 
 `--security-opt seccomp=` may say `unconfined`, `builtin`, or be the profile's text (the CLI sends
-the file's content). Privileged containers have none unless they ask for one. Thread-safe: if
-several threads ask at once, one computes.
+the file's content). Privileged containers have no profile unless they request one. Thread-safe:
+concurrent requests compute a profile only once.
 """
 
 from collections.abc import Mapping, Sequence
@@ -35,7 +35,10 @@ class SeccompChoice:
     def of(
         self, host: HostSettings, capabilities: Sequence[str]
     ) -> tuple[dict[str, Any] | None, Mapping[str, str]]:
-        """Return the OCI seccomp profile, and annotations with its compiled form for crun."""
+        """Return the OCI seccomp profile, and annotations with its compiled form for crun.
+
+        Returns (None, {}) for an unconfined container.
+        """
         text = security_options.find(host.SecurityOpt, "seccomp")
         text = text or (UNCONFINED if host.Privileged else BUILTIN)
         if text == UNCONFINED:

@@ -19,17 +19,21 @@ from sampan.volumes.store import VolumeStore
 
 
 class ShiftedVolumes(Struct, frozen=True):
-    """`pins` is a directory for mounts that are there until `held` is closed."""
+    """`pins` is the directory for the temporary mount points."""
 
     store: VolumeStore
     pins: Path
 
     def show(self, userns: UserNamespace, held: ExitStack, point: MountPoint) -> MountPoint:
-        """Give a volume's mount an id-mapped source until `held` closes; keep other mounts."""
+        """Give a volume mount an ID-mapped source until `stack` closes.
+
+        Returns other mounts unchanged. If the file system does not support ID-mapped mounts, a
+        volume with options is returned unchanged too, and a plain volume raises NoShiftedOwners.
+        """
         volume = self.store.find(point.name) if point.type == "volume" else None
         if volume is None or is_host_bind(volume.options):
             return point
-        pin = make_pin(self.pins, directory=Path(point.source).is_dir())  # or a subpath
+        pin = make_pin(self.pins, directory=Path(point.source).is_dir())  # may be a file
         held.callback(drop_pin, pin)
         try:
             userns.show(Path(point.source), pin)

@@ -44,10 +44,10 @@ class Remapping(Struct, frozen=True):
 
     def ids(self, container: Container) -> IdMap | None:
         """Return the ID map of the container's current run, or else of its next run."""
-        if container.state.pid and not read_privileges().ids:  # else it has the engine's own
+        if container.state.pid and not read_privileges().ids:  # else it has the engine's ID map
             try:
                 return idmap.read(container.state.pid)
-            except OSError:  # it ended just now
+            except OSError:  # the process has just exited
                 pass
         own = self.of(container.host)
         return own.ids if own else None

@@ -48,14 +48,17 @@ class Inspector(ContainerVerb, kw_only=True):
         container = self.registry.get(text)
         starts = self.live.starts
         if container.id in starts and not container.state.running:
-            # as dockerd: cAdvisor asks when a cgroup appears, and again only after a minute
+            # Like dockerd: cAdvisor inspects when a cgroup appears, and retries after a minute.
             await starts.until(lambda: container.id not in starts, START_S)
             container = self.registry.get(text)
         view = self._describe(hide_own_ports(self.features, container))
         return await self.workers.run(self._add_stored, view, container, size)
 
     def sizes(self, container: Container) -> tuple[int, int]:
-        """Return the bytes of the container's writable layer, and with its image. Blocks."""
+        """Return the size in bytes of the writable layer, and the total with the image. Blocks.
+
+        A removed container or image counts as 0.
+        """
         try:
             own = self.rootfs.size_bytes(container.id)
         except NotFound:  # removed meanwhile

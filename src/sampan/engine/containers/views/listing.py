@@ -32,7 +32,7 @@ _CHOICES = {
     "health": ("none", "starting", "healthy", "unhealthy"),
     "is-task": ("true", "false", "1", "0"),
 }
-# A container passes one of these filters if it has a fact that the filter names.
+# A container passes one of these filters if any of its values equals a filter value.
 _FACTS: dict[str, Callable[[Container], Iterable[object]]] = {
     "status": lambda container: [container.state.status],
     "health": lambda container: [
@@ -60,7 +60,7 @@ Summaries = list[ContainerSummary]
 
 
 class Lister(ContainerVerb, kw_only=True):
-    """`sizes` gives a container's (own, whole) bytes; it blocks."""
+    """`sizes` returns a container's (writable layer, total) bytes; it blocks."""
 
     images: ImageStore
     sizes: Callable[[Container], tuple[int, int]]
@@ -111,7 +111,7 @@ class Lister(ContainerVerb, kw_only=True):
         ]
 
     def _resolve_image_names(self, containers: Sequence[Container]) -> Sequence[str]:
-        """Return the images' names, or ids where the name means another image now. Blocks.
+        """Return the images' names, or ids if the name now refers to another image. Blocks.
 
         Also refreshes the cache of manifest descriptors.
         """
@@ -143,7 +143,7 @@ class Lister(ContainerVerb, kw_only=True):
     # --- filters ----------------------------------------------------------------------------------
 
     async def _compile(self, key: str, filters: Filters) -> Test:
-        """Return the test of one filter; its values are alternatives, but all labels must hold."""
+        """Return one filter's predicate; any value may match, but all labels must match."""
         values = filters.get(key)
         if key == "label":  # Compose would remove a container whose image names its project
             own = {text.partition("=")[0] for text in values if text.startswith(COMPOSE)}
@@ -170,7 +170,7 @@ class Lister(ContainerVerb, kw_only=True):
             )
         if key == "id":
             return lambda container: _matches(values, container.id)
-        if key == "network":  # by name, or by the beginning of the id
+        if key == "network":  # by name, or by id prefix
             return lambda container: any(
                 value == name or (value and attachment.network_id.startswith(value))
                 for value in values
@@ -202,7 +202,7 @@ def _list_names(container: Container, links: LinkNames) -> list[str]:
 
 
 def _parse_value(key: str, value: str) -> Iterable[object]:
-    """Return the facts that a value of the filter `key` stands for. Raises InvalidFilter."""
+    """Expand a value of the filter `key` to the values it matches. Raises InvalidFilter."""
     if key in _CHOICES and value not in _CHOICES[key]:
         raise InvalidFilter(key, value, choices=_CHOICES[key])
     try:

@@ -101,6 +101,6 @@ def network_views(container: Container) -> dict[str, EndpointSettings]:
 
 
 def format_command(argv: Iterable[str]) -> str:
-    """Join a command as `ps` shows it: arguments with blanks go in single quotes."""
+    """Join a command as `ps` shows it: arguments with spaces are single-quoted."""
     first, *rest = argv
     return " ".join([first, *(f"'{word}'" if " " in word else word for word in rest)])

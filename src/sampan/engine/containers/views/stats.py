@@ -1,4 +1,4 @@
-"""`docker stats`: what a container uses, once or every second.
+"""`docker stats`: a container's resource usage, once or every second.
 
 Numbers come from the cgroup and from the network namespace's interface counters. A container
 that isn't running has zeros, as with Docker.
@@ -23,7 +23,7 @@ from sampan.wire import stats
 from sampan.wire.stats import BlkioEntry, ContainerStats, CpuStats, NetworkStats
 
 PERIOD_S = 1.0
-SHARED_S = 0.5  # the age up to which all followers of a container get the same sample
+SHARED_S = 0.5  # all followers of a container share a sample for this long
 
 _COUNTERS = ("bytes", "packets", "errors", "dropped")  # the first columns of /proc/net/dev
 _NOTHING = ContainerStats(read=gotime.format_ns(0), preread="")
@@ -68,7 +68,7 @@ class Stats(ContainerVerb, kw_only=True):
             await asyncio.sleep(PERIOD_S)
 
     async def _share_sample(self, container: Container) -> ContainerStats:
-        """Return a recent sample of this run, so that many followers don't fill the threads."""
+        """Return a recent sample of this run, so that many followers don't exhaust the workers."""
         key = f"{container.id} {container.state.pid}"
         async with self._sampling.hold(key):
             if key not in self._recent:
@@ -146,7 +146,7 @@ def _cap_memory_bytes(limit: int) -> int:
 
 
 def read_interface_counters(pid: int) -> dict[str, NetworkStats]:
-    """Read the counters of the process's interfaces but loopback; none in the host's network."""
+    """Read the counters of the process's non-loopback interfaces; empty on the host network."""
     counters: dict[str, NetworkStats] = {}
     if os.readlink(f"/proc/{pid}/ns/net") == os.readlink("/proc/self/ns/net"):  # noqa: PTH115 - magic links
         return counters

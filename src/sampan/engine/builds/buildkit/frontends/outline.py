@@ -1,7 +1,7 @@
 """The frontend requests frontend.targets and frontend.outline, which describe a Dockerfile.
 
     docker build --call=targets .     its stages
-    docker build --call=outline .     arguments, secrets and agents that a target takes
+    docker build --call=outline .     arguments, secrets and SSH agents that a target uses
 
 Nothing is built. The response is metadata in the format of BuildKit's subrequests/targets and
 subrequests/outline: `result.json` and the human-readable `result.txt`. A comment directly above a
@@ -69,7 +69,7 @@ class _Outline(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 def describe_targets(file: Dockerfile, text: str) -> Mapping[str, bytes]:
-    """Return the answer that lists the file's stages."""
+    """Return the frontend.targets response, which lists the Dockerfile's stages."""
     targets = [
         _Target(
             name=stage.name,
@@ -95,9 +95,9 @@ def describe_targets(file: Dockerfile, text: str) -> Mapping[str, bytes]:
 def describe_outline(
     file: Dockerfile, text: str, given: Mapping[str, str | None], target: str
 ) -> Mapping[str, bytes]:
-    """Return the answer that lists a target's arguments, secrets and agents.
+    """Return the frontend.outline response: a target's arguments, secrets and SSH agents.
 
-    Raises TargetNotFound.
+    The stages that the target depends on are included. Raises TargetNotFound.
     """
     index = file.up_to(target)
     bases = [stage.base.base for stage in file.stages]
@@ -124,7 +124,7 @@ def describe_outline(
 
 
 class _Arguments:
-    """Collects the arguments that stages use in `found`, by name."""
+    """Collects the build arguments that stages use in `used`, by name."""
 
     def __init__(self, file: Dockerfile, given: Mapping[str, str | None]) -> None:
         self.found: dict[str, _Arg] = {}
@@ -156,6 +156,8 @@ class _Arguments:
     def _describe_arg(
         self, instruction: kinds.Arg, name: str, default: str | None, values: Mapping[str, str]
     ) -> _Arg:
+        """Describe an ARG; its value is the build argument if set, otherwise the expanded default.
+        """
         value = self._given.get(name)
         if value is None:
             value = expand(default or "", values, self._file.escape)
@@ -177,7 +179,7 @@ def _list_mounts(
 
 
 def _list_lent(mounts: list[tuple[RunMount, SourceRange]], kind: MountKind) -> list[_Lent]:
-    """List the distinct secrets or ssh agents, as `kind` says, that the mounts use."""
+    """List the distinct secrets or SSH agents, depending on `kind`, that the mounts use."""
     mounts_by_id: dict[str, _Lent] = {}
     for mount, where in mounts:
         if mount.kind is kind:
@@ -188,7 +190,10 @@ def _list_lent(mounts: list[tuple[RunMount, SourceRange]], kind: MountKind) -> l
 
 
 def _find_description(file: Dockerfile, where: SourceRange, name: str) -> str:
-    """Return the comment above an instruction that begins with `name`, without the name."""
+    """Return the comment line above an instruction that starts with `name`, or "".
+
+    The name is removed from the line.
+    """
     comment = next((node.comment for node in file.nodes if node.where == where), "")
     if not name:
         return ""
@@ -211,7 +216,7 @@ def _encode_text(text: str) -> bytes:
 
 
 def _make_metadata(result: object, text: str) -> Mapping[str, bytes]:
-    """Build the answer to a frontend request: `result.json`, `result.txt` and version."""
+    """Build the response to a frontend request: `result.json`, `result.txt` and version."""
     return {
         "result.json": msgspec.json.format(msgspec.json.encode(result)),
         "result.txt": text.encode("utf-8", "replace"),

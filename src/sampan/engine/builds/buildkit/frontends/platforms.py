@@ -4,7 +4,7 @@ Platforms are built sequentially from one context. Platform-independent steps, s
 cross-compilers under `FROM --platform=$BUILDPLATFORM`, are cached after the first platform. The
 result has a reference for each platform and is exported as an index (manifests.py).
 
-    context:NAME::linux/arm64      what a name means for that platform alone
+    context:NAME::linux/arm64      a named context for that platform only
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -29,7 +29,10 @@ FOR_PLATFORM = "::"
 def split_by_platform(
     spec: BuildSpec, platforms: Sequence[Platform], scratch: Path
 ) -> Iterator[tuple[BuildSpec, Path]]:
-    """Yield a spec and a new empty directory for each platform; without any, the given ones."""
+    """Yield a spec and a newly created directory under `scratch` for each platform.
+
+    If `platforms` is empty, yields `spec` and `scratch` unchanged.
+    """
     if not platforms:
         yield spec, scratch
     for number, platform in enumerate(platforms):
@@ -40,7 +43,7 @@ def split_by_platform(
 
 
 def _select_named(named: Mapping[str, Named], platform: Platform) -> dict[str, Named]:
-    """Return the named contexts as one platform sees them."""
+    """Return the named contexts for one platform; `NAME::PLATFORM` overrides `NAME`."""
     selected = {name: context for name, context in named.items() if FOR_PLATFORM not in name}
     for name, context in named.items():
         plain, separator, wanted = name.partition(FOR_PLATFORM)
@@ -67,7 +70,7 @@ def make_result(states: States, identifier: str) -> Result:
 
 
 def find_state(states: States, reference: str, otherwise: ImageState) -> ImageState:
-    """Return the state of the platform that `reference` ends with, or `otherwise`."""
+    """Return the state of the platform that `reference` ends with, or `default`."""
     return next(
         (
             state

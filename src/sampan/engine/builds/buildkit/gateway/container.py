@@ -1,4 +1,4 @@
-"""A container of a debugging client or a frontend, and the programs in it. See containers.py."""
+"""A gateway container of a debugging client or a frontend. See containers.py."""
 
 import asyncio
 from collections.abc import Sequence
@@ -31,7 +31,7 @@ class ClientContainer(Struct, frozen=True):
     entitlements: frozenset[str]
 
     def root(self, index: int) -> Path:
-        """Return the path of the mount with that index. Raises InvalidArgument."""
+        """Return the host path of a mount. Raises InvalidArgument for a bad index or a tmpfs."""
         if not 0 <= index < len(self.roots):
             raise InvalidArgument(
                 f"mount index {index} is out of bounds ({len(self.roots)} available)"
@@ -42,7 +42,10 @@ class ClientContainer(Struct, frozen=True):
         return root_path
 
     async def start(self, wanted: InitMessage) -> HeldProgram:
-        """Start a program in the container. Raises NotEntitled, SecretMissing, LaunchFailed."""
+        """Start a process in the container, with the requested secrets in its environment.
+
+        Raises InvalidArgument if there is no command, NotEntitled, SecretMissing or LaunchFailed.
+        """
         meta = wanted.Meta
         if meta is None or not meta.args:
             raise InvalidArgument("no command specified")

@@ -1,8 +1,8 @@
-"""Containers of a client that debugs a build, or of a frontend.
+"""Gateway containers, which a debugging client or a frontend creates during a build.
 
-    create      results are mounted, writable; what is written there is thrown away at the end
-    find        to run programs in it, or to look into its files
-    release     everything in it is killed
+    create      mount build results writable; the changes are discarded on release
+    get         look up a container, to run processes in it or to read its files
+    release     kill the container's processes and remove it
 
 Like RUN steps, these containers use the build's network, limits and entitlements. A task of the
 build owns all of a container's resources, so a container never outlives its build.
@@ -37,7 +37,7 @@ _LIMIT = 64  # containers per build
 
 log = logging.getLogger(__name__)
 
-FindResult = Callable[[str], Awaitable[VertexResult]]  # by the identifier that the client has
+FindResult = Callable[[str], Awaitable[VertexResult]]  # looks up a result by its reference id
 
 
 class NoBuildContainer(NotFound):
@@ -111,7 +111,8 @@ class ClientContainers(Collaborator, kw_only=True):
         find: FindResult,
         slot: ContainerSlot,
     ) -> None:
-        """Make the container, and keep it until it is released."""
+        """Open a build job, create the container in it, and wait until the container is released.
+        """
         async with self.jobs.open(build.call({})) as job:
             parts, _ = await job.open_steps(parse_host_settings(build.attributes))
             await self._fill(parts, request, find, slot, job.lent)
@@ -124,7 +125,10 @@ class ClientContainers(Collaborator, kw_only=True):
         slot: ContainerSlot,
         lent: ClientSecrets,
     ) -> None:
-        """Prepare the mounts, hand the container to `slot`, and wait until it is released."""
+        """Create the container, publish it in `slot`, and remove it once it is released.
+
+        Raises NotEntitled if the request needs the host network without that entitlement.
+        """
         network = name_network(request.Network)
         check_step(parts.entitlements, host_network=network == "host", insecure=False)
         root = find_root(request.Mounts)

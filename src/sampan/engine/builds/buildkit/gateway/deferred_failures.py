@@ -17,7 +17,7 @@ from sampan.wire.buildkit.common import Definition, Status
 from sampan.wire.buildkit.gateway import Ref, Result
 
 _REMEMBERED = 64
-_DETAIL_BYTES = 256 << 10  # it travels in a header
+_DETAIL_BYTES = 256 << 10  # the detail is sent in a gRPC header
 
 
 class DeferredFailures:
@@ -29,11 +29,11 @@ class DeferredFailures:
     def defer(self, build: RunningBuild, error: CallFailed, *, at_once: bool) -> Result:
         """Record a process failure and return a placeholder result.
 
-        Appends the failed step's details to `error`. Raises `error` instead if `at_once` is set, if
-        it is not a process failure, or if the details are too large.
+        Appends the failed step's details to `error`. Raises `error` instead if `immediate` is set,
+        if it is not a process failure, or if the details are too large.
         """
         details = error.status.details
-        if all(detail.type_url != DETAIL for detail in details):  # else it comes from another build
+        if all(detail.type_url != DETAIL for detail in details):  # else another build added it
             step = find_left(error)
             if step is None or build.left is None:
                 raise error
@@ -51,7 +51,7 @@ class DeferredFailures:
         return Result(ref=Ref(name, define_failure(name)))
 
     def check(self, definitions: Iterable[Definition]) -> None:
-        """Raise the failure that one of the definitions stands for, if any does."""
+        """Raise CallFailed if one of the definitions is the placeholder of a deferred failure."""
         for definition in definitions:
             if (name := find_failed(definition)) in self._known:
                 raise CallFailed(self._known[name])

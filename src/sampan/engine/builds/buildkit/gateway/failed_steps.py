@@ -1,8 +1,8 @@
-"""Snapshots that failed steps have left, for the containers of a debugger.
+"""Snapshots of failed steps, retained so that a debugger can mount them in containers.
 
-    keep(key)         a snapshot that a step leaves; it goes at the end of the build
-    describe(step)    the detail that clients know: the program, with a name for each mount
-    find(name)        what is in it, to be mounted
+    keep(key)         take ownership of a step's snapshot until the build ends
+    describe(step)    return BuildKit's error detail: the process, with an id for each mount
+    find(name)        return the state behind such an id, for mounting
 
 A failure copies and syncs nothing: a snapshot is committed as a layer only on demand.
 """
@@ -58,9 +58,9 @@ class LeftSteps:
         self._keys.append(key)
 
     def describe(self, step: FailedStep) -> AnyValue:
-        """Return BuildKit's detail about a failed program, and name its mounts for `find`.
+        """Return BuildKit's error detail for a failed process, and register its mounts for `find`.
 
-        `inputIDs` name the mounts before the program ran, `mountIDs` after it.
+        `inputIDs` identify the mounts before the process ran, `mountIDs` after it.
         """
         root = require_state(step.inputs[0])
         mounts: list[dict[str, object]] = [{"dest": "/"}]
@@ -81,14 +81,14 @@ class LeftSteps:
         return AnyValue(DETAIL, msgspec.json.encode(solve))
 
     def _get_source(self, step: FailedStep, place: int) -> "ImageState | _Left":
-        """Return the state behind the failed step's mount at index `place`."""
+        """Return the state behind the failed step's mount at `index`."""
         if place in step.files:
             return _Left(ImageState(), step.files[place])
         number = step.program.mounts[place].source
         return require_state(step.inputs[number]) if number else ImageState()
 
     def _register(self, snapshot: "ImageState | _Left") -> str:
-        """Return a new name for a state; "" for the empty one."""
+        """Register a state under a new name and return the name; "" for the empty state."""
         if snapshot == ImageState():
             return ""
         name = f"left-{random_id()[:24]}"
@@ -104,7 +104,7 @@ class LeftSteps:
             return await self._workers.run(self._commit_layer, snapshot)
 
     def _commit_layer(self, snapshot: "_Left") -> ImageState:
-        """Commit a snapshot that a failed step left, once, and return it as a state."""
+        """Commit a failed step's snapshot unless already committed, and return it as a state."""
         layer = ChainId(f"{LEFT_LAYERS}{snapshot.key}")
         if not self._snapshots.exists(layer):
             self._keys.append(SnapshotKey(layer))

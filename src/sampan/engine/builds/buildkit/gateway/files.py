@@ -29,7 +29,10 @@ class NothingThere(NotFound):
 
 
 def list_tree(tree: FileTree, path: str, pattern: str) -> list[TarEntry]:
-    """Return a directory's entries whose names match `pattern` ("": all). Raises NothingThere."""
+    """Return a directory's entries whose names match `pattern`, or all if it is empty.
+
+    Raises BuildPathNotFound, or InvalidArgument if `path` is not a directory.
+    """
     folder = _resolve(tree, path)
     if folder.entry.kind is not TarKind.DIRECTORY:
         raise InvalidArgument(f"readdir {path}: not a directory")
@@ -45,7 +48,10 @@ def list_tree(tree: FileTree, path: str, pattern: str) -> list[TarEntry]:
 
 
 def stat_tree(tree: FileTree, path: str) -> TarEntry:
-    """Return the entry at `path` under its base name, following symlinks. Raises NothingThere."""
+    """Return the entry at `path` under its base name, following symlinks.
+
+    Raises BuildPathNotFound.
+    """
     return _shorten(_resolve(tree, path).entry)
 
 
@@ -55,7 +61,7 @@ def _shorten(entry: TarEntry) -> TarEntry:
 
 
 def _resolve(tree: FileTree, path: str) -> ResolvedEntry:
-    """Look a path up in the tree, following links; raise NothingThere if it is absent."""
+    """Look up a path in the tree, following symlinks. Raises BuildPathNotFound."""
     resolved = resolve(tree, path.strip("/"))
     if resolved is None:
         raise NothingThere(path)
@@ -63,7 +69,10 @@ def _resolve(tree: FileTree, path: str) -> ResolvedEntry:
 
 
 def read_tree(tree: FileTree, path: str, span: FileRange) -> bytes:
-    """Return a range of a file; length 0 is all of it. Raises NothingThere, InvalidArgument."""
+    """Return a byte range of a file; length 0 reads to the end.
+
+    Raises BuildPathNotFound, or InvalidArgument if it is not a regular file or is too large.
+    """
     entry = _resolve(tree, path).entry
     if entry.kind is not TarKind.REGULAR:
         raise InvalidArgument(f"read {path}: is not a file")
@@ -76,15 +85,16 @@ def read_tree(tree: FileTree, path: str, span: FileRange) -> bytes:
 
 
 def stat_file(root: Path, path: str) -> TarEntry:
-    """Return the entry at `path`, resolving symlinks within `root`. Raises NothingThere."""
+    """Return the entry at `path`, resolving symlinks within `root`. Raises BuildPathNotFound."""
     with _open_inside(root, path, os.O_PATH) as held:
         return _make_entry(path.rstrip("/").rpartition("/")[2], os.fstat(held))
 
 
 def read_file(root: Path, path: str, span: FileRange) -> bytes:
-    """Return a range of a file below `root`; length 0 is all of it.
+    """Return a byte range of a file below `root`; length 0 reads to the end.
 
-    Raises NothingThere, InvalidArgument.
+    Raises BuildPathNotFound, or InvalidArgument for a negative range, an unreadable file or more
+    than `MAX_READ_BYTES` of data.
     """
     offset = span.Offset
     length = span.Length
@@ -115,7 +125,7 @@ def list_folder(root: Path, path: str, pattern: str) -> list[TarEntry]:
         for name in sorted(os.listdir(folder)):  # noqa: PTH208 - of a descriptor
             if matches is not None and not matches(name):
                 continue
-            with suppress(FileNotFoundError):  # gone meanwhile
+            with suppress(FileNotFoundError):  # removed concurrently
                 facts = os.stat(name, dir_fd=folder, follow_symlinks=False)
                 link = os.readlink(name, dir_fd=folder) if stat.S_ISLNK(facts.st_mode) else ""
                 entries.append(_make_entry(name, facts, link))
@@ -124,7 +134,10 @@ def list_folder(root: Path, path: str, pattern: str) -> list[TarEntry]:
 
 @contextmanager
 def _open_inside(root: Path, path: str, flags: int) -> Iterator[int]:
-    """Open a path confined to `root`, and yield its file descriptor."""
+    """Open a path confined to `root`, and yield its file descriptor.
+
+    Raises InvalidArgument for ENOTDIR, and BuildPathNotFound for any other OS error.
+    """
     try:
         held = open_beneath(root, path, flags)
     except NotADirectoryError:
@@ -138,6 +151,7 @@ def _open_inside(root: Path, path: str, flags: int) -> Iterator[int]:
 
 
 def _make_entry(name: str, facts: os.stat_result, link: str = "") -> TarEntry:
+    """Convert a stat result to a tar entry. Raises InvalidArgument for a socket."""
     kind = find_kind(facts)
     if kind is None:
         raise InvalidArgument(f"{name} is a socket")

@@ -1,11 +1,11 @@
 """The methods of moby.buildkit.v1.frontend.LLBBridge, for clients and frontends in containers.
 
-    Solve                          run a frontend or a definition; a lone source is only fetched
-    StatFile, ReadFile, ReadDir    look into a result, as buildx does for policies and bake files
-    NewContainer, ExecProcess      run programs in results (containers.py)
-    Return                         end with a result: the one to export, or the frontend's
+    Solve                          run a frontend or a definition; a single source is only fetched
+    StatFile, ReadFile, ReadDir    read a result's files, such as buildx policies and bake files
+    NewContainer, ExecProcess      run processes in results (containers.py)
+    Return                         finish with the result to export, or with the frontend's result
 
-Clients name their build in a header of each call. A frontend has a connection for its build alone.
+Clients identify their build in a header of each call. A frontend has a dedicated connection.
 """
 
 from collections.abc import Awaitable, Callable, Mapping, Sequence
@@ -152,7 +152,7 @@ class _BuildCalls(Struct, frozen=True):
     async def solve(self, request: FrontendRequest) -> Message:
         """Run a frontend or a definition, and return a reference to the result.
 
-        A program's failure is reported when the result is used, unless `Evaluate` is set.
+        A process failure is reported when the result is used, unless `Evaluate` is set.
         """
         self.containers.keep_failures(self.build)
         try:
@@ -202,7 +202,11 @@ class _BuildCalls(Struct, frozen=True):
         return Result(ref=Ref(identifier, define_state(result.state)))
 
     async def resolve_image(self, request: ImageConfigRequest) -> Message:
-        """Return an image's configuration, without a digest: later calls find it by its name."""
+        """Resolve an image, pulling it if needed, and return its configuration.
+
+        Reports a "load metadata" step. The response has no digest: later calls find the image by
+        name.
+        """
         platform = parse_llb_platform(request.Platform)
         pull = request.ResolveMode == "pull"
         emit = self.build.vertices.stage(0)
@@ -240,7 +244,7 @@ class _BuildCalls(Struct, frozen=True):
         return ReadDirResponse([make_stat(entry) for entry in entries])
 
     async def _open_tree(self, identifier: str) -> FileTree:
-        """Return the files of the result with this id, kept open for the build's life."""
+        """Return the file tree of the result with this id; it stays open until the build ends."""
         build = self.build
         if identifier not in build.trees:
             files = self.bridge.jobs.builds.files_of(await self.bridge.get_state(build, identifier))
@@ -303,12 +307,15 @@ class _BuildCalls(Struct, frozen=True):
         else:
             try:
                 returned.set_result(await self._collect(request.result or Result()))
-            except CallFailed as error:  # a deferred one
+            except CallFailed as error:  # a deferred failure
                 returned.set_exception(error)
         returned.exception()  # mark as retrieved: Solve reports it, but may have ended
 
     async def _collect(self, result: Result) -> FrontendResult | None:
-        """Join the results that a returned message refers to; None if there is nothing."""
+        """Combine the results that a Return request refers to; None if there are none.
+
+        Sources that were only fetched are solved now. Raises CallFailed for a deferred failure.
+        """
         build = self.build
         run = self.bridge.run_definition
         results = {}
@@ -319,7 +326,7 @@ class _BuildCalls(Struct, frozen=True):
             elif identifier in build.results:
                 results[key] = build.results[identifier]
             elif not identifier and (f"{CONFIG}/{key}" if key else CONFIG) in result.metadata:
-                results[key] = await run(build, Definition())  # an image, but empty
+                results[key] = await run(build, Definition())  # an empty image
         if not results:
             metadata = dict(result.metadata) if build.is_frontend else select_answers(result)
             return FrontendResult(metadata=metadata) if metadata else None

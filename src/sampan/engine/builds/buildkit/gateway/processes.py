@@ -1,7 +1,7 @@
-"""ExecProcess: one call for all programs that a client runs in the containers of a build.
+"""ExecProcess: one gRPC stream for all processes that a client runs in a build's containers.
 
-    -> Init            the program begins                     <- Started
-    -> File            its standard input, or that one's end  <- File: output, or its end
+    -> Init            start a process                        <- Started
+    -> File            stdin data or EOF                      <- File: output or EOF
     -> Resize, Signal                                         <- Exit, Done
 
 Each process has its own tasks, so a process that does not read stdin does not delay signals. A
@@ -38,7 +38,7 @@ Start = Callable[[InitMessage], Awaitable[HeldProgram]]
 
 
 class ExecProcesses:
-    """The programs of one call, by the names that the client gave them."""
+    """The processes of one ExecProcess call, by the ids that the client assigned."""
 
     def __init__(self, stream: GrpcStream, start: Start) -> None:
         self._stream = stream
@@ -48,7 +48,7 @@ class ExecProcesses:
         self._sending = asyncio.Lock()  # the frames of large messages must not interleave
 
     async def run(self) -> None:
-        """Handle the client's messages until it has finished and all programs have ended.
+        """Handle the client's messages until it stops sending and all processes have exited.
 
         Raises InvalidArgument, NotFound or AlreadyExists for an invalid message.
         """
@@ -128,7 +128,7 @@ class _Process:
             ended = _make_exit(UNKNOWN_EXIT, f"{type(error).__name__}: {error}")
         finally:
             self._over = True
-            while not self._input.empty():  # unblock a waiting `take`
+            while not self._input.empty():  # unblock a waiting `enqueue`
                 self._input.get_nowait()
         for number in sorted(open_fds):
             await self._send(ExecMessage(self._name, File=FdMessage(number, EOF=True)))
@@ -136,7 +136,10 @@ class _Process:
         await self._send(ExecMessage(self._name, Done=Empty()))
 
     async def _follow(self, program: HeldProgram, open_fds: set[int]) -> int:
-        """Pass input, signals and output until the program ends; kill it when cancelled."""
+        """Relay input, signals and output until the process exits, and return its exit code.
+
+        Kills the process on cancellation or error.
+        """
         helpers = [
             asyncio.ensure_future(self._feed(program)),
             asyncio.ensure_future(self._apply_orders(program)),
@@ -157,7 +160,7 @@ class _Process:
         return code
 
     async def _feed(self, program: HeldProgram) -> None:
-        """Write the client's queued input to the program's stdin, until EOF."""
+        """Write the client's queued input to the process's stdin, until EOF."""
         while True:
             message = await self._input.get()
             if message.Data:
@@ -167,7 +170,7 @@ class _Process:
                 return
 
     async def _apply_orders(self, program: HeldProgram) -> None:
-        """Apply the client's resize and signal requests to the program until cancelled."""
+        """Apply the client's resize and signal requests until cancelled; failures are logged."""
         while True:
             order = await self._orders.get()
             try:

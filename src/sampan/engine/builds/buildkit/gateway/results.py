@@ -33,7 +33,7 @@ class _Platforms(msgspec.Struct, frozen=True):
 
 
 def list_references(result: Result) -> dict[str, str]:
-    """Return the ids of the returned results by platform; a lone result's key is ""."""
+    """Return the ids of the returned results by platform; a single result's key is ""."""
     if result.refs is not None and result.refs.refs:
         return {key: reference.id for key, reference in result.refs.refs.items()}
     if result.refsDeprecated is not None and result.refsDeprecated.refs:
@@ -42,7 +42,7 @@ def list_references(result: Result) -> dict[str, str]:
 
 
 def select_answers(result: Result) -> dict[str, bytes]:
-    """Return the metadata that a frontend has for the client."""
+    """Return the `frontend.*` metadata, which a frontend addresses to the client."""
     return {name: value for name, value in result.metadata.items() if name.startswith(_FOR_CLIENT)}
 
 
@@ -88,7 +88,7 @@ def _configure_state(
 
 
 def _parse_platforms(result: Result) -> dict[str, Platform]:
-    """Return the platforms in a result's metadata, by their ids."""
+    """Return the platforms in a result's metadata, by id. Raises InvalidArgument."""
     text = result.metadata.get(_PLATFORMS, b"")
     try:
         listed = msgspec.json.decode(text, type=_Platforms).Platforms if text else []

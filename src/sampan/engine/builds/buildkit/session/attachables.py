@@ -5,7 +5,7 @@ directory, and each connection to that socket is relayed through one ForwardAgen
 
     step -- connect --> <directory>/agent.sock -- ForwardAgent --> client --> its agent
 
-Sockets and calls end with `aclose`, which the build's owner calls.
+The build's owner calls `aclose` to close the sockets and cancel the calls.
 """
 
 import asyncio
@@ -42,7 +42,7 @@ _READ_BYTES = 32 << 10
 
 
 class SessionCredentials:
-    """See bases.CredentialSource."""
+    """Fetches registry credentials from the client (bases.CredentialSource)."""
 
     def __init__(self, caller: Callable[[], Awaitable[GrpcCaller]]) -> None:
         self._caller = caller
@@ -67,7 +67,8 @@ class SessionSecrets:
     def __init__(self, caller: CallerOfBuild) -> None:
         self._caller = caller
 
-    async def get(self, id: str) -> bytes | None:  # noqa: A002 - BuildKit's word - the word of the Dockerfile
+    async def get(self, id: str) -> bytes | None:  # noqa: A002 - the Dockerfile's option name
+        """Return the secret, or None if the client does not have it. Raises CallFailed."""
         caller = await self._caller()
         if not caller.supports(SECRET):
             return None
@@ -93,7 +94,7 @@ class SessionAgents:
         self._forwarding: set[asyncio.Task[None]] = set()
 
     async def open(self, id: str) -> Path | None:  # noqa: A002 - BuildKit's word
-        """Return a new socket that forwards to the client's ssh agent `id`, or None."""
+        """Return a new socket that forwards to the client's SSH agent `id`; None if it has none."""
         caller = await self._caller()
         if not (caller.supports(CHECK_AGENT) and caller.supports(FORWARD_AGENT)):
             return None
@@ -113,7 +114,7 @@ class SessionAgents:
         return path
 
     async def aclose(self) -> None:
-        """Close all sockets, and end their connections."""
+        """Close all sockets and their connections."""
         for server in self._servers:
             server.close()
         tasks = list(self._forwarding)
@@ -158,7 +159,7 @@ async def _forward(
 
 
 async def _pass_to_client(reader: asyncio.StreamReader, exchange: GrpcExchange) -> None:
-    """Forward a step's ssh agent requests to the build's client until they end."""
+    """Forward a step's SSH agent requests to the client until EOF; errors are ignored."""
     with suppress(SampanError, OSError):
         while data := await reader.read(_READ_BYTES):
             await exchange.send(encode(BytesMessage(data)))

@@ -1,8 +1,8 @@
-"""The files of a build, fetched from its client: Dockerfile, ignore file, context.
+"""The files of a build, fetched from its client: Dockerfile, ignore file and context.
 
-The Dockerfile and the ignore file come first. The context comes when a step first needs it, and
-only the paths that the Dockerfile's COPY and ADD name; triggers of base images and sources with
-variables in them need all of it. What an ignore file excludes is never sent.
+The Dockerfile and the ignore file are fetched first. The context is fetched when a step first needs
+it, limited to the paths that COPY and ADD name. ONBUILD triggers of base images and sources with
+variables need the whole context. Files that an ignore file excludes are never sent.
 """
 
 from collections.abc import Mapping, Sequence
@@ -40,8 +40,8 @@ class ClientFiles(Struct, frozen=True):
     """Fetches files from the client for one job; they are removed when the job ends."""
 
     job: BuildJob
-    sessions: Mapping[str, str]  # of directories that another session than the build's has
-    shared_keys: Mapping[str, str] = field(default_factory=dict)  # tell equal names apart
+    sessions: Mapping[str, str]  # by directory, for those that another session serves
+    shared_keys: Mapping[str, str] = field(default_factory=dict)  # disambiguate equal names
 
     def _get_session(self, directory: str) -> str:
         """Return the id of the session that serves the named directory."""
@@ -60,9 +60,9 @@ class ClientFiles(Struct, frozen=True):
         return copy
 
     async def dockerfile(self, directory: str, name: str) -> DockerfileText:
-        """Fetch the Dockerfile and its own ignore file from a directory.
+        """Fetch the Dockerfile and its `<name>.dockerignore` from a client directory.
 
-        Raises InvalidArgument.
+        Falls back to the lowercase name. Raises InvalidArgument if neither file exists.
         """
         own_ignore = f"{name}{IGNORE_FILE}"
         lower = name.lower()
@@ -82,7 +82,7 @@ class ClientFiles(Struct, frozen=True):
         return tree.find_text(IGNORE_FILE) or ""
 
     async def directory(self, title: str, directory: str, choice: PathChoice) -> ContextTree:
-        """Fetch a directory, reusing its last copy."""
+        """Fetch a directory, transferring only what changed since its cached copy."""
         return await self._fetch(title, directory, choice, await self._open_copy(directory))
 
     async def _fetch(
@@ -115,8 +115,8 @@ class ClientFiles(Struct, frozen=True):
 class FetchedContext(Collaborator):
     """A client's directory, fetched when a step first needs it (ops.source.BuildContext).
 
-    `only` are the paths that the Dockerfile names, None for all; `ignore` is None if the ignore
-    file has still to be fetched.
+    `only` lists the paths that the Dockerfile names, or is None for all. `ignore` is None until the
+    ignore file has been fetched.
     """
 
     files: ClientFiles
@@ -126,7 +126,7 @@ class FetchedContext(Collaborator):
     _trees: dict[bool, ContextTree] = field(default_factory=dict)
 
     async def tree(self, *, whole: bool) -> FileTree:
-        """Fetch the context without ignored files: the needed paths, or all if `whole`."""
+        """Fetch the context without ignored files: the needed paths, or all paths on request."""
         whole = whole or self.only is None
         if not whole and not self.only:
             return FlatTree()  # an empty path list would request everything

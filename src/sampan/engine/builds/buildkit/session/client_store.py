@@ -33,7 +33,7 @@ CHUNK_BYTES = 1 << 20
 
 
 class ClientStore:
-    """See cache_store.BlobStore."""
+    """A client directory, accessed through the session's content API (cache_store.BlobStore)."""
 
     def __init__(self, caller: GrpcCaller, name: str) -> None:
         self._caller = caller

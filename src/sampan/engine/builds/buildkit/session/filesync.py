@@ -28,7 +28,10 @@ from sampan.wire.buildkit.session import (
 
 
 class PathChoice(Struct, frozen=True):
-    """The part of a directory to fetch: `only` are paths, `without` and `within` patterns."""
+    """The part of a directory to fetch.
+
+    `only` lists paths, `without` exclude patterns, and `within` include patterns.
+    """
 
     only: Sequence[str] = ()
     without: Sequence[str] = ()
@@ -82,7 +85,7 @@ async def fetch(
 
 
 def _make_headers(name: str, values: Sequence[str]) -> Metadata:
-    """Return a header for each value; all are escaped if one isn't ASCII."""
+    """Return a header for each value; all are URL-encoded if any value isn't ASCII."""
     if all(value.isascii() for value in values):
         return [(name, value) for value in values]
     return [(name, quote_plus(value)) for value in values] + [(f"{name}-encoded", "1")]

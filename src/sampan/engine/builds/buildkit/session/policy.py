@@ -1,8 +1,8 @@
-"""The client's policy about sources, asked over its session; see source_policy.SourcePolicy.
+"""The client's source policy, queried over its session; see source_policy.SourcePolicy.
 
-we: the source                        it: allowed | denied, because ... | take this one instead
-                                          | what is its digest?
-we: the source with its digest        it: ...
+The engine sends a source. The client allows it, denies it with reasons, converts it to another
+source, or requests metadata such as the digest. In the last case, the engine resolves the metadata
+and sends the source again.
 """
 
 from collections.abc import Awaitable, Callable
@@ -54,7 +54,10 @@ class SessionPolicy:
         platform: Platform | None,
         learn: Callable[[], Awaitable[ImageFacts]],
     ) -> Reference:
-        """Ask the client's policy about an image; return the name to use, or raise."""
+        """Check an image against the policy, and return the reference to use instead or `name`.
+
+        Raises SourceDenied, or PolicyRequestUnsupported if the replacement is not an image.
+        """
         wanted = platform or host_platform()
         told = PlatformMessage(wanted.architecture, wanted.os, wanted.variant)
 
@@ -71,7 +74,7 @@ class SessionPolicy:
         return parse_reference(other.identifier.removeprefix(_IMAGE))
 
     async def check_directory(self, name: str) -> None:
-        """Ask the policy about one of the client's directories. Raises SourceDenied."""
+        """Check a client directory against the policy. Raises SourceDenied."""
 
         async def find() -> SourceMeta:
             return SourceMeta()
@@ -79,7 +82,7 @@ class SessionPolicy:
         await self._check_fixed(SourceOp(f"local://{name}"), find)
 
     async def check_file(self, url: str, learn: Callable[[], Awaitable[str]]) -> None:
-        """Raise unless the client's policy allows the URL; `learn` gives its checksum."""
+        """Check a URL against the policy; `resolve` returns its checksum. Raises SourceDenied."""
 
         async def find() -> SourceMeta:
             return SourceMeta(HTTP=HttpMeta(await learn()))
@@ -87,7 +90,10 @@ class SessionPolicy:
         await self._check_fixed(SourceOp(url), find)
 
     async def check_repository(self, url: GitUrl, learn: Callable[[], Awaitable[str]]) -> None:
-        """Raise unless the client's policy allows the repository; `learn` gives its commit."""
+        """Check a Git repository against the policy; `resolve` returns its commit.
+
+        Raises SourceDenied.
+        """
 
         async def find() -> SourceMeta:
             return SourceMeta(Git=GitMeta(await learn(), url.ref))
@@ -98,7 +104,10 @@ class SessionPolicy:
         await self._check_fixed(SourceOp(identifier, {_FULL_URL: url.remote}), find)
 
     async def _check_fixed(self, source: SourceOp, learn: Learn) -> None:
-        """Ask the policy about a source that it can't replace by another."""
+        """Check a source that cannot be converted.
+
+        Raises SourceDenied, or PolicyRequestUnsupported if the policy converts the source.
+        """
         other = await self._check(source, None, learn)
         if other is not None and other.identifier != source.identifier:
             raise PolicyWantsMore(source.identifier, f"{other.identifier} instead")
@@ -106,7 +115,10 @@ class SessionPolicy:
     async def _check(
         self, source: SourceOp, platform: PlatformMessage | None, learn: Learn
     ) -> SourceOp | None:
-        """Ask the policy until it decides; return the source to take instead, or None."""
+        """Query the policy until it decides; return the replacement source, or None if allowed.
+
+        Raises SourceDenied or PolicyRequestUnsupported.
+        """
         caller = await self._caller()
         meta = SourceMeta(Source=source)
         for _ in range(_MOST_QUESTIONS):
@@ -128,7 +140,7 @@ class SessionPolicy:
 
 
 def _check_wish(source: str, wish: MetaWish) -> None:
-    """Raise PolicyWantsMore if the policy asks for facts that this engine can't find."""
+    """Raise PolicyRequestUnsupported if this engine can't provide the requested metadata."""
     if wish.Image is not None and (wish.Image.AttestationChain or wish.Image.ResolveAttestations):
         raise PolicyWantsMore(source, "signatures and attestations")
     if wish.Git is not None and wish.Git.ReturnObject:

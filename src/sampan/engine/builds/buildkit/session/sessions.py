@@ -1,4 +1,4 @@
-"""The sessions of building clients, by id.
+"""The sessions of build clients, by id.
 
 The client opens POST /session and acts as the gRPC server on that connection. A build names its
 session, and the engine calls back. The session and the build arrive on separate connections in
@@ -48,7 +48,7 @@ class ClientSessions:
         return self._shared_keys.get(_strip_prefix(identifier), "")
 
     async def get(self, identifier: str) -> GrpcCaller:
-        """Return a session, waiting up to `WAIT_S` for it to connect. Raises NotFound."""
+        """Return a session, waiting up to `CONNECT_TIMEOUT_S` for it. Raises NotFound."""
         identifier = _strip_prefix(identifier)
         try:
             async with asyncio.timeout(WAIT_S), self._changed:
@@ -59,5 +59,5 @@ class ClientSessions:
 
 
 def _strip_prefix(identifier: str) -> str:
-    """Remove the prefix by which clients tell the uses of one session apart."""
+    """Remove the prefix that clients add to distinguish several uses of one session."""
     return identifier.rpartition(":")[2]

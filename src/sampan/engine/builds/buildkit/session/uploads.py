@@ -77,14 +77,14 @@ class _Meeting:
         self.ended = asyncio.Event()
 
     def arrive(self, body: AsyncIterator[bytes]) -> None:
-        """Hand an uploaded context to the build that awaits it; refuse a second upload."""
+        """Pass an uploaded context to its build. Raises InvalidArgument for a second upload."""
         if self.body.done():
             raise InvalidArgument("the build context of this build was already sent")
         self.body.set_result(body)
 
 
 class SessionUploads:
-    """The uploads of one build. Each stays until the build ends: a frontend may need it again."""
+    """The uploads of one build, retained until it ends because a frontend may read them again."""
 
     def __init__(
         self, get_caller: Callable[[], Awaitable[GrpcCaller]], make_folder: MakeFolder
