@@ -57,7 +57,7 @@ class Builder(StoreUser, kw_only=True):
     ) -> ImageState:
         """Build the target stage, and return its image.
 
-        `scratch` is an empty directory for this build. All steps that a cache can hold are appended
+        `scratch` is an empty directory for this build. All cacheable steps are appended
         to `steps`.
         """
         async with self.opened(spec, downloader=downloader, scratch=scratch) as (parts, solver):

@@ -1,8 +1,8 @@
 """Build entitlements: extra privileges that the daemon allows and a client grants.
 
     network.host         `RUN --network=host`
-    security.insecure    `RUN --security=insecure`: privileged programs
-    device[=...]         `RUN --device`, which isn't there
+    security.insecure    `RUN --security=insecure`: privileged processes
+    device[=...]         `RUN --device`, which is not supported
 
 A step gets what its client has granted, and a client can grant only what the daemon's configuration
 allows. Pure.

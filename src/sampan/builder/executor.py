@@ -14,7 +14,7 @@ from msgspec import Struct
 
 from sampan.wire.containers import HostSettings, Ulimit
 
-OnOutput = Callable[[bytes, bool], Awaitable[None]]  # data, is it standard error?
+OnOutput = Callable[[bytes, bool], Awaitable[None]]  # (data, is_stderr)
 Talk = Callable[[asyncio.StreamReader, asyncio.StreamWriter], Awaitable[None]]
 
 
@@ -62,12 +62,12 @@ class ExecStep(Struct, frozen=True, kw_only=True):
     network: str = ""
     hostname: str = ""
     own: OwnSettings | None = None
-    terminal: bool = False  # only in held containers
+    terminal: bool = False  # only in an InteractiveContainer
     talk: Talk | None = None
 
 
 class HeldProgram(Protocol):
-    """A program in a held container."""
+    """A process in an InteractiveContainer."""
 
     def output(self) -> AsyncIterator[tuple[bytes, bool]]:
         """Yield (chunk, is_stderr) until EOF. The output can be read only once."""
@@ -78,28 +78,28 @@ class HeldProgram(Protocol):
     async def resize(self, rows: int, columns: int) -> None: ...
     async def kill(self, number: int) -> None: ...
     async def wait(self) -> int:
-        """Wait for the program to end and return its exit code."""
+        """Wait for the process to exit and return its exit code."""
 
 
 class HeldContainer(Protocol):
     async def start(self, step: ExecStep, *, stdin: bool) -> HeldProgram:
-        """Start a process; the first is the main process, whose exit ends the others.
+        """Start a process; the first is the main process, whose exit kills the others.
 
-        Raises LaunchFailed, and Conflict if the first program has ended.
+        Raises LaunchFailed, and Conflict if the main process has exited.
         """
         ...
 
 
 class StepSession(Protocol):
     async def run(self, step: ExecStep, output: OnOutput) -> int:
-        """Run to the end and return the exit code; cancellation kills everything in it.
+        """Run the step and return its exit code; cancellation kills all its processes.
 
         Raises a SampanError when the program can't be started.
         """
         ...
 
     def hold(self, step: ExecStep) -> AbstractAsyncContextManager[HeldContainer]:
-        """Prepare a container for several programs; kill them when the context is left."""
+        """Prepare a container for several processes; kill them when the context exits."""
         ...
 
 

@@ -1,4 +1,4 @@
-"""Steps become images: config document, history entry and layer, as the classic builder has them.
+"""Store steps as images (config, history entry and layer) in the classic builder's format.
 
 Each step is an image whose parent is the step before (so `docker history` shows their ids, and
 removing the last image removes the chain). A step that changed no file has no layer; its history
@@ -84,7 +84,7 @@ def store_stack(
 
 
 def list_layers(state: ImageState) -> list[OwnedLayer]:
-    """Return an image's layers, the lowest first, with blank entries if its history doesn't fit."""
+    """Return an image's layers, the lowest first, with blank entries if its history mismatches."""
     diff_ids = state.spec.rootfs.diff_ids
     told = [entry for entry in state.spec.history if not entry.empty_layer]
     if len(told) != len(diff_ids):

@@ -1,4 +1,4 @@
-"""Git repositories as Dockerfiles and clients name them. Pure.
+"""Parse the git URLs of Dockerfiles and clients. Pure.
 
     https://host/repo.git#branch:dir       git://host/repo     ssh://git@host/repo.git#v1
     git@host:owner/repo.git#:dir           github.com/owner/repo
@@ -22,7 +22,7 @@ _SCP = re.compile(r"[A-Za-z0-9._-]+@[A-Za-z0-9.-]+:(?!/?/).+")
 _HEX = re.compile(r"[0-9a-f]{7,64}")
 _COMMIT = re.compile(r"[0-9a-f]{40}|[0-9a-f]{64}")
 _BARE_HOST = "github.com/"
-_SWITCHES = {"fetch-by-commit", "keep-git-dir", "submodules"}  # without a value they are on
+_SWITCHES = {"fetch-by-commit", "keep-git-dir", "submodules"}  # true if no value
 _TIMES = {"checkout", "commit"}
 _QUERY = {"branch", "checksum", "commit", "mtime", "ref", "subdir", "tag"} | _SWITCHES
 
@@ -121,7 +121,7 @@ def _agree(what: str, values: list[str]) -> str:
 
 
 def check_git_url(url: GitUrl) -> GitUrl:
-    """Return `url` if no part of it can be taken for an option of git. Raises BadGitSource."""
+    """Return `url` if no part of it can be mistaken for a git option. Raises BadGitSource."""
     if url.ref.startswith("-") or any(char.isspace() or ord(char) < 0x20 for char in url.ref):
         raise BadGitSource(url.remote, "invalid ref")
     if url.remote.startswith("-") or any(ord(char) < 0x20 for char in url.remote + url.subdir):

@@ -48,9 +48,9 @@ class LayerOp(Operation, Protocol):
     """An operation whose layer doesn't depend on the base image, so it can be reused on another."""
 
     async def put_on(self, inputs: Sequence[VertexResult], layer: LocalLayer) -> VertexResult:
-        """Make the result of `run` with a layer that was made on another base image.
+        """Produce the result of `run` by reusing a layer that was built on another base image.
 
-        It is called after `key`. Raises NotFound if the layer has gone meanwhile.
+        It is called after `key`. Raises NotFound if the layer was removed in the meantime.
         """
         ...
 

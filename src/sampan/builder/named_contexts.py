@@ -37,7 +37,7 @@ class FilesAsBase(InvalidArgument):
 
 
 class NamedSources:
-    """Looks named contexts up, in every spelling of an image's name."""
+    """Looks up named contexts by normalized image name."""
 
     def __init__(self, named: Mapping[str, Named]) -> None:
         self._named = {_normalise_name(name): meaning for name, meaning in named.items()}
@@ -48,7 +48,7 @@ class NamedSources:
 
 
 def is_same_name(name: str, other: str) -> bool:
-    """Tell whether two names are equal once normalised as image references."""
+    """Return whether two names are equal once normalised as image references."""
     return _normalise_name(name) == _normalise_name(other)
 
 

@@ -18,7 +18,7 @@ class StepSlots:
 
     @asynccontextmanager
     async def take(self) -> AsyncIterator[None]:
-        """Wait for a free slot, and hold it until the context is left or `hold_s` has passed."""
+        """Wait for a free slot, and hold it until the context exits or `hold_s` has passed."""
         await self._slots.acquire()
         with ExitStack() as slot:
             slot.callback(self._slots.release)

@@ -5,9 +5,9 @@ within one step: StepStarted, then CacheUsed or CacheMissed, then any of the mid
 StepResult or StepFailed.
 
     build                    warnings, global ARGs
-      stage(0)  stage(2)     one Emit each: stages run side by side, and their events interleave
+      stage(0)  stage(2)     one Emit each: stages run concurrently, and their events interleave
 
-Steps are numbered in the order of the file, whichever stage comes first.
+Steps are numbered in the order of the file, regardless of which stage runs first.
 """
 
 import enum
@@ -83,7 +83,7 @@ class StepFailed(Struct, frozen=True):
 
 
 class Running(Struct, frozen=True):
-    """A program (or what the classic builder runs a container for) begins; `id` is 64 digits."""
+    """A step's container starts, real or as the classic builder reports it; `id` has 64 digits."""
 
     id: str
 
@@ -96,7 +96,7 @@ class ProgramOutput(Struct, frozen=True):
 
 
 class RunEnded(Struct, frozen=True):
-    """The container of `Running` is gone."""
+    """The container of a `Running` event was removed."""
 
     id: str
 
@@ -134,7 +134,7 @@ class LintFound(Struct, frozen=True):
 
 
 class Pulling(Struct, frozen=True):
-    """A progress object of the registry side, passed through."""
+    """A pull progress message, passed through."""
 
     message: Mapping[str, Any]
 
@@ -166,7 +166,7 @@ class Emit(Protocol):
 
 
 class BuildEmit(Emit, Protocol):
-    """Takes the events of a whole build; those outside of stages go here directly."""
+    """Receives the events of a whole build; those outside of stages go here directly."""
 
     def stage(self, index: int) -> Emit:
         """Return the receiver of one stage's events.

@@ -1,4 +1,4 @@
-"""The two things that vertices make: an image (a state to build on) and a tree of files."""
+"""The two kinds of vertex results: an image (a state to build on) and a tree of files."""
 
 from typing import Protocol
 

@@ -5,7 +5,7 @@
 Vertices are solved on demand and only once, even with concurrent callers. Independent stages are
 solved concurrently. `save` records all new results in the cache in one write.
 
-A step's secondary inputs do not wait for the preceding steps: `begin` solves them early. Their
+A step's secondary inputs do not wait for the preceding steps: `solve_early` starts them. Their
 events are buffered until the step starts.
 """
 
@@ -36,14 +36,14 @@ class Solver:
         self._solved: dict[Vertex, asyncio.Future[VertexResult]] = {}
         self._early: dict[Vertex, _Held] = {}
         self._made: list[SolvedStep] = []
-        self.steps: list[SolvedStep] = []  # all that have a key, cached or done
+        self.steps: list[SolvedStep] = []  # all steps with a key, cached or executed
 
     async def solve(
         self, vertex: Vertex, emit: Emit, step: StepPlace = _NOWHERE, *, use_cache: bool = True
     ) -> VertexResult:
         """Return a vertex's result, from the cache or by running it; each vertex is solved once.
 
-        `step` is its place in the Dockerfile.
+        `step` is its location in the Dockerfile.
         """
         known = self._solved.get(vertex)
         if known is not None:
@@ -161,7 +161,7 @@ class _Held:
             await self._emit.ready()
 
     def release(self, emit: Emit) -> None:
-        """Send the held-back events to `emit`, and pass later events straight on."""
+        """Send the buffered events to `emit`, and forward later events directly."""
         if self._emit is None:
             self._emit = emit
             kept, self._kept = self._kept, []

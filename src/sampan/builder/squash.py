@@ -81,7 +81,7 @@ def _list_visible(paths: Sequence[Path]) -> tuple[list[Path], bool]:
     folders: list[Path] = []
     for path in paths:
         if not _is_directory(path):
-            return folders, True  # removed or replaced, then made again
+            return folders, True  # removed or replaced, then recreated
         folders.append(path)
         if is_opaque(str(path)):
             return folders, True

@@ -187,7 +187,7 @@ class StageBuilds:
         return builds
 
     def _need(self, index: int) -> None:
-        """Build a stage that only a trigger names, and those that it needs itself."""
+        """Build a stage that only a trigger names, and the stages that it depends on."""
         assert self._shared is not None
         for stage in self._file.needed(index, self._shared.bases):
             if stage.index in self._planned:
@@ -223,7 +223,7 @@ class StageBuilds:
         end.set_result(state)
 
     def _list_request_labels(self) -> tuple[kinds.Label, ...]:
-        """Return a LABEL instruction for each --label; they end the target stage."""
+        """Return a LABEL instruction for each --label; they are appended to the target stage."""
         return tuple(
             kinds.Label(
                 text=f"LABEL {name}={value}",
@@ -313,7 +313,7 @@ class _StageBuild:
         try:
             lower(lowering, instruction, find_source)
         except SampanError:
-            if lowering.label is not None:  # say which step it is, though it was never started
+            if lowering.label is not None:  # identify the failed step
                 self.emit(lowering.label)
             raise
         for name, near in lowering.take_undefined():

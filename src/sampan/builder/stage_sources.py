@@ -38,7 +38,7 @@ class StageEnd(Uncached):
 
 
 class StageSources:
-    """`scope` has the global ARGs, declared before any of the methods is called."""
+    """Resolves source names to vertices. Declare the global ARGs in `scope` before any call."""
 
     def __init__(
         self, spec: BuildSpec, scope: GlobalScope, base_images: BaseImages, context: BuildContext
@@ -86,7 +86,7 @@ class StageSources:
         return self._get_image(name, platform)
 
     def _get_image(self, name: str, platform: Platform | None, *, flag: bool = False) -> Vertex:
-        """Return the one vertex of an image; `flag` says that --from names it."""
+        """Return the image's shared vertex; `is_from_flag` means that --from names it."""
         key = f"{name} {platform or ''} {flag}"
         if key not in self._images:
             source = ImageSource(
@@ -106,7 +106,11 @@ class StageSources:
                 return Vertex(KnownState(named.state), shows_result=False)
 
     def source(self, name: str, before: int, *, triggered: bool) -> Vertex:
-        """Return the vertex that --from=name means in the stage `before`; for "" the context."""
+        """Return the vertex for `--from=name` in the stage `before`; for "", the build context.
+
+        With `triggered` (ONBUILD), a context includes all its files. Raises BadFrom for an invalid
+        stage index.
+        """
         if not name:
             return self._whole_context if triggered else self._context
         named = self._named.find(name)

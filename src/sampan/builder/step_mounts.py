@@ -1,14 +1,14 @@
 """Prepares the mounts of `RUN --mount` for one step, as paths that can be bound.
 
-    async with prepared(planned, sources, ...) as ready:
+    async with step_mounts.prepare(planned, inputs) as ready:
         ready.mounts       for the executor: each source is a path that no step can change
-        ready.env          SSH_AUTH_SOCK and secrets that want to be variables
+        ready.env          SSH_AUTH_SOCK and secrets exposed as environment variables
 
-Sources lie below a small tmpfs of the step (secrets never touch a disk):
+Sources are under a small per-step tmpfs (secrets never touch a disk):
 
     <scratch>/mounts-XXXX/     tmpfs, mode 0700
-        0, 1, ...              secret values; mount points of what lies inside another file system
-    <scratch>/bind-XXXX/       files of the build context, laid out for this step
+        0, 1, ...              secret values; mount points of paths inside other file systems
+    <scratch>/bind-XXXX/       files of the build context, copied for this step
 
 A path inside a stage, image or cache is opened as if chrooted there and bind-mounted through its
 file descriptor, so a concurrent step cannot redirect it with a symlink (CVE-2024-23651). Writes to
@@ -62,8 +62,9 @@ class SourceNotThere(InvalidArgument):
 
 
 class PlannedMount(Struct, frozen=True):
-    """`mount.target` is absolute; `source` is the number of the vertex input it reads, 0 for none.
-    With an `output`, the mount's content after the step is the result of that number.
+    """A mount with an absolute target. `source` is the index of its vertex input, 0 for none.
+
+    With `output`, the mount's content after the step is the result with that number.
     """
 
     mount: RunMount
@@ -74,9 +75,9 @@ class PlannedMount(Struct, frozen=True):
 class ReadyMounts(Struct):
     mounts: list[StepMount] = field(default_factory=list)
     env: dict[str, str] = field(default_factory=dict)
-    kept: dict[int, Workspace] = field(default_factory=dict)  # results, by their outputs
-    caches: dict[str, Path] = field(default_factory=dict)  # those that the step holds, by key
-    written: dict[str, Workspace] = field(default_factory=dict)  # by their targets
+    kept: dict[int, Workspace] = field(default_factory=dict)  # results, by output number
+    caches: dict[str, Path] = field(default_factory=dict)  # acquired caches, by key
+    written: dict[str, Workspace] = field(default_factory=dict)  # writable binds, by target
 
 
 def find_source(tree: FileTree, path: str) -> tuple[str, bool]:
@@ -152,7 +153,7 @@ class StepMounts:
         own: Path,
         stack: AsyncExitStack,
     ) -> None:
-        """Prepare one mount and add it to `ready`; `own` is its name in the step's tmpfs."""
+        """Prepare one mount and add it to `ready`; `mount_path` is in the step's tmpfs."""
         step_mount: StepMount | None
         match mount.kind:
             case MountKind.BIND:
@@ -244,12 +245,12 @@ class StepMounts:
             return path
         return await self._workers.run(_hold, path, mount.source, own)
 
-    # --- what the client lends --------------------------------------------------------------
+    # --- secrets and agents -----------------------------------------------------------------
 
     async def _prepare_secret(
         self, ready: ReadyMounts, mount: RunMount, own: Path
     ) -> StepMount | None:
-        """Provide a secret as a variable or as the file `own`; return the file's mount."""
+        """Provide a secret as a variable or as a file; return the file's mount, or None."""
         value = await self._lent.secrets.get(mount.id)
         if value is None:
             if mount.required:
@@ -295,14 +296,14 @@ def _rank(planned: PlannedMount) -> tuple[bool, str]:
 
 
 def _is_plain(mount: RunMount, source: VertexResult | None) -> bool:
-    """Return whether a bind shows a plain directory, rather than mounted layers."""
+    """Return whether a bind's source is a plain directory, rather than mounted layers."""
     if isinstance(source, SourceFiles):
         return True
     return mount.readonly and (source is None or require_state(source).chain_id is None)
 
 
 def _hold(root: Path, path: str, own: Path) -> Path:
-    """Pin `path` within `root` by bind-mounting it at `own`, and return the path to use.
+    """Pin `path` within `root` by bind-mounting it at `mount_path`; return the path to use.
 
     Returns `root` itself for an empty path. Raises SourceNotThere.
     """

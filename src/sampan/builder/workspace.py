@@ -4,7 +4,7 @@
         ... change things below work.path ...
         layer = await work.commit()      # None when nothing changed
 
-Leaving the context without `commit` leaves nothing: no mount, no snapshot. `commit` unmounts,
+Exiting the context without `commit` removes the mount and the snapshot. `commit` unmounts,
 writes the layer's blob, and makes the snapshot a committed layer; blob and snapshot are held by the
 build's lease until an image refers to them.
 """
@@ -61,7 +61,7 @@ class Workspace(Collaborator):
     state: ImageState
     path: Path
     key: SnapshotKey = field(default_factory=make_snapshot_key)
-    ids: IdMap | None = None  # the files are shown to programs in this user namespace
+    ids: IdMap | None = None  # the user namespace of the processes that use the files
     _committed: bool = False
     _below: tuple[str, ...] = ()
     _stubs: list[str] = field(default_factory=list)
@@ -79,7 +79,7 @@ class Workspace(Collaborator):
         self._committed = True
 
     def open(self, below: tuple[str, ...]) -> None:
-        """Prepare and mount the snapshot, with the directories `below` as lowest layers."""
+        """Prepare and mount the snapshot, with `extra_lowers` as the lowest layers."""
         self.owner.snapshots.prepare(self.key, self.state.chain_id)
         self._mount(below)
 
@@ -97,10 +97,11 @@ class Workspace(Collaborator):
         return act_as(self.ids.root if self.ids else None)
 
     def add_mount_points(self, points: Sequence[tuple[str, bool]]) -> None:
-        """Make the missing mount points, given as (path, is it a directory), before anything runs.
+        """Create the missing mount points, given as (path, is_directory), before anything runs.
 
-        They are put under the image's layers. One that a layer hides there is made in the step's
-        layer, and `commit` removes it if it is still empty.
+        They are created below the image's layers, which remounts the snapshot. If a layer hides a
+        mount point there, it is created in the step's layer, and `commit` removes it if it is still
+        empty.
         """
         with self.acting():
             self._add_mount_points(points)
@@ -121,7 +122,7 @@ class Workspace(Collaborator):
                 self._stubs += _make_stub(self.path, path, is_directory=is_directory)
 
     def _mount(self, below: tuple[str, ...]) -> None:
-        """Mount the snapshot, with the directories `below` as extra lowest overlay layers."""
+        """Mount the snapshot, with `extra_lowers` as additional lowest overlay layers."""
         self._below = below
         # Volatile is safe: a crashed build's snapshot is deleted, and a committed layer is synced.
         snapshots = self.owner.snapshots
@@ -157,6 +158,7 @@ class Workspace(Collaborator):
             epoch_ns = self.owner.epoch_ns
             usage = Usage(*write_layer(upper, writer, latest_ns=epoch_ns, is_still=True, fill=fill))
             digest = writer.digest
+            # Lease first, so that garbage collection can't delete the blob once it is visible.
             self.owner.lease.add_content(digest)
             info = writer.commit()
         name = extend_chain(self.state, digest)
@@ -198,7 +200,7 @@ def _remove_stubs(upper: Path, made: Sequence[str]) -> None:
             elif stat.S_ISREG(file_stat.st_mode) and file_stat.st_size == 0:
                 os.unlink(name, dir_fd=parent)
         except OSError:
-            continue  # gone, or not empty: the step's own
+            continue  # already removed, or the step put files in it
         finally:
             os.close(parent)
 
@@ -241,7 +243,8 @@ class Workspaces(StoreUser, kw_only=True):
     ) -> AsyncIterator[Workspace]:
         """Mount a new writable snapshot over `state`; remove it on exit unless committed.
 
-        Set `runs` for a container's root, and `shown` for another mount in a container.
+        Set `as_rootfs` for a container's root, and `for_container` for another mount in a
+        container.
         """
         path = Path(await self.workers.run(tempfile.mkdtemp, prefix="rootfs-", dir=self.scratch))
         work = Workspace(self, state, path, ids=self.ids if runs or shown else None)
@@ -291,12 +294,12 @@ class Workspaces(StoreUser, kw_only=True):
     def readable(
         self, state: ImageState, *, shown: bool = False
     ) -> AbstractAsyncContextManager[DirectoryTree]:
-        """Mount a finished state read-only; `shown`: a container will see it."""
+        """Mount a finished state read-only; `for_container` applies the user namespace mapping."""
         return self.readable_chain(state.chain_id, shown=shown)
 
     @asynccontextmanager
     async def open_tree(self, source: VertexResult) -> AsyncIterator[FileTree]:
-        """Give access to the files of an input: a context as it is, a state mounted."""
+        """Yield the files of an input: a context directly, or a state mounted read-only."""
         if isinstance(source, SourceFiles):
             yield source.tree
             return

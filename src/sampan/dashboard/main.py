@@ -16,7 +16,8 @@ from sampan.errors import Unavailable
 def serve(client: Client, host: str, port: int, engine_options: Sequence[str]) -> None:
     """Print the URL with its access key, and serve until SIGINT or SIGTERM.
 
-    Raises Unavailable if the address can't be bound, or Unsupported if the engine is too old.
+    Warns on stderr if the address is not loopback or the engine is unreachable. Raises Unavailable
+    if the address can't be bound, or Unsupported if the engine is too old.
     """
     try:
         family, _, _, _, address = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)[0]

@@ -15,8 +15,8 @@ from sampan.wire.swarm_views import NodeView, ServiceView
 from sampan.wire.system import Info
 
 _PAGE_ROWS = 60
-_FEW_SUBJECTS = 100  # more get coarser charts, which the engine sums up from hours
-_YOUNG_S = 2 * 3600  # a shorter history is drawn over an hour
+_FEW_SUBJECTS = 100  # with more, charts use the engine's hourly aggregates
+_YOUNG_S = 2 * 3600  # a shorter history is charted over 1 hour, not 24
 _ORDERS = {"processor": "Cpu", "memory": "Memory"}
 
 

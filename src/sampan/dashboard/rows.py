@@ -12,7 +12,7 @@ _TONES = {
     **dict.fromkeys(("unhealthy", "restarting", "dead"), "fault"),
     **dict.fromkeys(("starting", "updating", "paused", "crashed"), "busy"),
 }
-# What a service with such an open problem is called while it runs (recorder/facts.py).
+# The state shown for a running service, by the kind of its open problem (recorder/facts.py).
 _TROUBLES = {
     "crash-loop": "crash loop",
     "update-failed": "update failed",
@@ -42,7 +42,7 @@ def make_row(
     latest: LoadPoint | None = None,
     problems: Mapping[str, RecordedFact] | None = None,
 ) -> ServiceRow:
-    """Return the row of a subject that has containers; its worst one gives the state.
+    """Return the row of a subject that has containers; the worst container's state is shown.
 
     A service is never green while it or one of its sites has an open problem.
     """

@@ -38,7 +38,7 @@ async def show_service(engine: EngineReader, query: Mapping[str, str]) -> dict[s
     subject = next((subject for subject in subjects if subject.Name == story.Subject), None)
     span = span or ("hour" if subject and subject.First > now_s - 3600 else "day")
     span_s, points = SPANS[span]
-    since = until_s - span_s if until_s else f"{span_s}s"  # by the engine's clock
+    since = until_s - span_s if until_s else f"{span_s}s"  # relative to the engine's clock
     runs = [fact for fact in reversed(story.Facts) if fact.Log]
     number = _read_number(query, "run")
     chosen = [run for run in runs if run.Log == number]
@@ -74,6 +74,7 @@ def _list_problems(story: SubjectStory) -> dict[str, RecordedFact]:
 
 
 def _read_number(query: Mapping[str, str], name: str) -> int:
+    """Return a numeric query parameter, or 0 if it is absent. Raises InvalidArgument."""
     text = query.get(name, "0")
     if not text.isdecimal() or len(text) > 18:
         raise InvalidArgument(f"{name} in the URL must be a number")

@@ -1,9 +1,9 @@
 """Request handling: access control, then a view, then its template.
 
-    GET /?key=KEY   sets the cookie and leads to /PLACE/, so the key leaves the address bar
-    GET /PLACE/, /PLACE/service?name=, /PLACE/safety   need the cookie
+    GET /?key=KEY   sets the cookie and redirects to /PREFIX/, so the key leaves the address bar
+    GET /PREFIX/, /PREFIX/service?name=, /PREFIX/safety: require the cookie
 
-The key, the cookie and the path prefix PLACE are randomly generated at startup. Browsers send a
+The key, the cookie and the path PREFIX are randomly generated at startup. Browsers send a
 cookie to all ports of a host, including containers' sites, so this cookie is scoped to the prefix,
 which those sites can't guess.
 """
@@ -68,7 +68,7 @@ class DashboardSite:
             "clock": lambda moment_s, form: time.strftime(form, time.localtime(moment_s)),
             "seconds": lambda text: datetime.fromisoformat(text).timestamp(),
         }
-        for name in self._templates.list_templates():  # or a first request would compile them
+        for name in self._templates.list_templates():  # precompile for the first request
             self._templates.get_template(name)
 
     def make_app(self) -> web.Application:

@@ -3,7 +3,8 @@
 Built on aiohttp's low-level server: no router, no middlewares, no access log of its own. Each
 request goes through version negotiation, the route table, a restricted socket's level, the handler
 and the error map; every response carries the engine's headers. Handlers aren't cancelled when a
-client goes away: a `stop` that has begun is finished. Streams watch for that (streams.py).
+client disconnects: a `stop` that has begun runs to completion. Streams watch for disconnects
+(streams.py).
 """
 
 import asyncio
@@ -81,7 +82,7 @@ class _ConnectionServer(web.Server):
             connection.check_progress(STALL_LIMIT_S / 60, STALL_LIMIT_S)
 
     def leave_all(self) -> None:
-        """Tell all running calls that their clients are gone, because the server stops."""
+        """Stop the stall checks, and signal a disconnect to all running calls, for shutdown."""
         self._timer.cancel()
         for connection in cast("list[ClientConnection]", self.connections):
             connection.leave()
@@ -119,8 +120,11 @@ class ApiServer:
         observe: Callable[[str, str, int, float], None] | None = None,
         ensure_room: Callable[[], Awaitable[None]] | None = None,
     ) -> None:
-        """`observe` is called with the method, route, status and seconds of each response. With
-        `more_follow`, requests for unknown routes wait until `add` has been called.
+        """Create the server without listening.
+
+        `observe` is called with the method, route, status and duration in seconds of each response.
+        With `more_routes_follow`, requests for unknown routes wait until `add_routes` has been
+        called.
         """
         self._routes = [*routes]
         self._table = RouteTable(self._routes)
@@ -167,7 +171,7 @@ class ApiServer:
     ) -> asyncio.Server:
         loop = asyncio.get_running_loop()
         if listener.family == socket.AF_UNIX:
-            # the file isn't ours to remove when systemd made it; Python 3.13 would
+            # Python 3.13 would remove the socket file, even if systemd created it.
             keep: dict[str, Any] = {"cleanup_socket": False} if sys.version_info >= (3, 13) else {}
             server = await loop.create_unix_server(make, sock=listener, backlog=BACKLOG, **keep)
         else:
@@ -187,7 +191,7 @@ class ApiServer:
         self._server.hangups.close()
 
     async def _handle(self, request: web.BaseRequest) -> web.StreamResponse:
-        """Answer a request: turn failures into error responses, and add the engine's headers."""
+        """Handle a request: convert failures to error responses, and add the engine's headers."""
         connection = cast("ClientConnection", request.protocol)
         try:
             with (
@@ -199,7 +203,7 @@ class ApiServer:
         except ConnectionError:
             connection.force_close()
             return NoResponse()
-        except Exception as error:  # noqa: BLE001 - the boundary of a request: logged by expected()
+        except Exception as error:  # noqa: BLE001 - request boundary; convert_error() logs it
             failure = convert_error(error, what=f"{request.method} {request.path}")
             log.debug("request refused what=%s %s: %s", request.method, request.path, failure)
             response = make_error_response(failure)
@@ -229,7 +233,7 @@ class ApiServer:
         if match is None and not self._complete.is_set():
             await self._complete.wait()
             match = self._table.find(request.method, path, version)
-        if self._is_closing:  # `close` doesn't wait for a client that was accepted as it began
+        if self._is_closing:  # `close` doesn't wait for a client accepted during shutdown
             raise Unavailable("the engine is stopping")
         if match is None:
             raise PageNotFound

@@ -1,7 +1,7 @@
 """One API call as handlers see it: path parameters, query, body and response helpers.
 
 Parsing follows dockerd: booleans are false when empty, `0`, `no`, `false` or `none` and else true;
-a JSON body needs `Content-Type: application/json`, no type is fine without a body.
+a JSON body needs `Content-Type: application/json`; a request without a body needs no type.
 """
 
 import asyncio
@@ -45,10 +45,10 @@ class EngineCall(Struct, frozen=True):
 
     @property
     def answers(self) -> ApiVersion:
-        """The API version that decides which members a response has.
+        """The API version that determines which fields a response has.
 
-        It is 1.51 at most for clients that name no version, or take the newest one offered without
-        knowing it: they expect the members that later versions have dropped.
+        It is at most 1.51 for clients that specify no version, or that negotiate the newest version
+        without supporting it: they expect the fields that later versions removed.
         """
         known = _NAMES_ONE.match(self.request.path) and not _TAKES_ANY.search(
             self.request.headers.get("User-Agent", "")
@@ -61,7 +61,7 @@ class EngineCall(Struct, frozen=True):
 
     @property
     def is_restricted(self) -> bool:
-        """True for a restricted socket's call, whose answer must not show any environment."""
+        """True on a restricted socket, where responses must not show environment variables."""
         return self.connection.access is not None
 
     @property
@@ -70,10 +70,10 @@ class EngineCall(Struct, frozen=True):
         return self.connection.gone
 
     def using_trash(self) -> AbstractContextManager[None]:
-        """Send what the block removes to the trash, as removed by this call's client."""
+        """Move objects that the block removes to the trash, attributed to this call's client."""
         return removing_for(self.connection.identify_client())
 
-    # --- what was asked ---------------------------------------------------------------------
+    # --- request ----------------------------------------------------------------------------
 
     @property
     def subject(self) -> str:
@@ -161,7 +161,7 @@ class EngineCall(Struct, frozen=True):
         """Return the raw body as a stream of chunks."""
         return SocketInlet(self.request.content, self.connection)
 
-    # --- answers ----------------------------------------------------------------------------
+    # --- responses --------------------------------------------------------------------------
 
     def reply(self, value: Any, *, status: int = 200) -> web.Response:
         """Return a response with `value` as JSON."""

@@ -24,9 +24,9 @@ from sampan.wire.containers import CreateRequest
 from sampan.wire.versions import ApiVersion
 
 _OWN_AGENT = "Sampan-Client/"  # requests updates explicitly, so its recreations are intended
-_ALL_NETWORKS_SINCE = ApiVersion(1, 44)  # before, Compose connects them in calls of their own
+_ALL_NETWORKS_SINCE = ApiVersion(1, 44)  # earlier, Compose connects networks separately
 _PROJECT_FILTER = f"{COMPOSE}project="
-_STARTS_FILTER = f"{COMPOSE}oneoff=False"  # of the list from which Compose starts containers
+_STARTS_FILTER = f"{COMPOSE}oneoff=False"  # Compose starts the containers of this list
 _HASH = f"{COMPOSE}config-hash"  # also the filter of the list that `up` compares with its file
 
 _Wrapper = Callable[[Handler, EngineCall], Awaitable[web.StreamResponse]]
@@ -43,7 +43,7 @@ class ComposeUpdateRoutes(Collaborator, kw_only=True):
         return [old.id for old in self.updates.list_underway(call.subject)]
 
     def wrap(self, routes: Iterable[EngineRoute]) -> list[EngineRoute]:
-        """Return the routes, with those that Compose calls in an update passing through here."""
+        """Return the routes, with wrapped handlers for those that Compose calls in an update."""
         wrappers: dict[str, _Wrapper] = {
             "GET /containers/json": self._list,
             "POST /containers/{id}/stop": partial(self._skip, ComposeStep.STOPPED),
@@ -82,7 +82,10 @@ class ComposeUpdateRoutes(Collaborator, kw_only=True):
         return _redirect(call, await self.updates.renew_if_dropped(call.params["id"]))
 
     async def _hear(self, wrapper: Handler, real: Handler, call: EngineCall) -> web.StreamResponse:
-        """Call the wrapper while an update waits, and count the call as Compose's."""
+        """Call `wrapper` and record Compose's activity if an update may be affected.
+
+        Otherwise, and on a restricted socket, call `handler` directly.
+        """
         is_concerned = self.updates.waiting or self.updates.dropped or _HASH in call.text("filters")
         if not is_concerned or call.is_restricted:
             return await real(call)
@@ -98,6 +101,7 @@ class ComposeUpdateRoutes(Collaborator, kw_only=True):
         """
         agent = _read_agent(call)
         name = call.text("name")
+        # Compose names a replacement `<12 characters of the old id>_<name>` at first.
         is_interim = name[12:13] == "_"
         if not is_interim or agent.startswith(_OWN_AGENT) or call.version < _ALL_NETWORKS_SINCE:
             return await real(call)
@@ -126,6 +130,7 @@ class ComposeUpdateRoutes(Collaborator, kw_only=True):
         return await real(call)
 
     async def _start(self, real: Handler, call: EngineCall) -> web.StreamResponse:
+        """Start the container, through its rolling update if it is a pending successor."""
         call = await self._renew_successor(call)
         if await self.updates.start(call.subject, _read_agent(call)):
             return call.empty()

@@ -1,16 +1,14 @@
 """One client connection: aiohttp's protocol plus what the Docker API needs beyond HTTP.
 
-* `gone` is done once the client has disappeared (or the server stops), so that long calls can end.
+* `disconnected` completes when the client disconnects or the server stops, so long calls can stop.
 * `take_over` hands the raw socket to another protocol (attach, exec), with the bytes that the
-  client sent before our answer (gate.py). aiohttp has no public way to do this: its private
-  members are touched in this file only.
+  client sent before our response (gate.py). aiohttp has no public way to do this: its private
+  members are accessed in this file only.
 * `check_progress` disconnects a client that takes too long to read a response or to send the rest
   of its request. A client that is waiting for the engine (`events`) stays connected.
 * A client may half-close right after an Upgrade request; the socket then stays open. After an
-  ordinary request, it gets that one response, as `printf ..
-
- nc -N` expects; a long-running call (followed logs, events) stops as if the client had
-disconnected.
+  ordinary request, the client gets that one response, as `printf ... | nc -N` expects; a
+  long-running call (followed logs, events) stops as if the client had disconnected.
 """
 
 import asyncio
@@ -33,13 +31,13 @@ from sampan.server.gate import UpgradeGate
 
 log = logging.getLogger(__name__)
 
-KEPT_LIMIT_BYTES = 256 << 10  # bytes ahead of our answer at which the client is paused
+KEPT_LIMIT_BYTES = 256 << 10  # input before our response at which reading pauses
 _SEND_BUFFER = socket.SOL_SOCKET, socket.SO_SNDBUF
 _NO_LOGIN = 2**32 - 1
 
 
 class Hangups:
-    """Notices when a client closes a socket that it had half-closed before.
+    """Detects when a client closes a socket that it had half-closed before.
 
     The event loop stops watching such a socket, as it would be readable for ever. A second epoll,
     shared by all connections of a server, reports the hang-up.
@@ -78,7 +76,7 @@ class Hangups:
 
 
 class ClientConnection(web.RequestHandler):
-    _socket: asyncio.Transport  # unlike `transport`, it stays after `take_over` and `close`
+    _socket: asyncio.Transport  # unlike `transport`, still set after `take_over` and `close`
 
     def __init__(
         self,
@@ -91,10 +89,10 @@ class ClientConnection(web.RequestHandler):
     ) -> None:
         super().__init__(server, loop=loop, **settings)
         self.hangups = hangups
-        self.access = access  # of a restricted socket
+        self.access = access  # None unless the socket is restricted
         self.gone: asyncio.Future[None] = loop.create_future()
         self._gate = UpgradeGate()
-        self._is_awaited = False  # by a thread: inlet.py, outlet.py
+        self._is_awaited = False  # see inlet.py and outlet.py
         self._stalled_s = 0.0
         self._unsent_bytes = 0
         self._saw_eof = False
@@ -103,9 +101,7 @@ class ClientConnection(web.RequestHandler):
 
     @property
     def upgrading(self) -> bool:
-        """True once a request has asked for the raw stream; the connection serves no further
-        one.
-        """
+        """True once the client has requested an upgrade; no further request is served."""
         return self._gate.upgrading
 
     @property
@@ -161,7 +157,7 @@ class ClientConnection(web.RequestHandler):
     def data_received(self, data: bytes) -> None:
         self.note_progress()
         if self._waiter is not None and not self._messages:
-            self._gate.next_request()  # idle: the last request is answered and its body read
+            self._gate.next_request()  # idle: the last request is complete
         passed = self._gate.feed(data) if data else data
         self._asked = True
         if passed or not data:
@@ -179,7 +175,7 @@ class ClientConnection(web.RequestHandler):
 
     def check_progress(self, passed_s: float, limit_s: float) -> None:
         """Add `passed_s` to the time that the client has stalled; disconnect it at `limit_s`."""
-        self.parse_upload()  # else we can't tell whether it has ended
+        self.parse_upload()  # needed to tell whether the body is complete
         before, self._unsent_bytes = self._unsent_bytes, self._socket.get_write_buffer_size()
         request = self._current_request
         owes_body = request is not None and not request.content.is_eof()
@@ -195,7 +191,7 @@ class ClientConnection(web.RequestHandler):
             self._socket.abort()
 
     def wait_in_thread(self, poll: "select.poll", limit_ms: int | None = None) -> dict[int, int]:
-        """Block until the client is ready; the time counts as its stall."""
+        """Block on `poll` and return the events by descriptor; the wait counts as a stall."""
         self._is_awaited = True
         ready = dict(poll.poll(limit_ms))
         self._is_awaited = False
@@ -214,7 +210,7 @@ class ClientConnection(web.RequestHandler):
         return duplicate, self._gate.release()
 
     def parse_upload(self, rest: bytes = b"") -> None:
-        """Give the parser an upload that is still held, or the `rest` of a lent one."""
+        """Resume reading, and feed the parser a buffered upload or the `rest` of a detached one."""
         if (rest or self._gate.uploading) and self.transport is not None:
             self.transport.resume_reading()
             super().data_received(rest or self._gate.release())
@@ -222,7 +218,7 @@ class ClientConnection(web.RequestHandler):
     async def flush(self) -> None:
         """Wait until the kernel has taken all that was written. Raises ConnectionError."""
         if self.transport is not None and self.transport.get_write_buffer_size():
-            self.transport.set_write_buffer_limits(high=0)  # pauses us
+            self.transport.set_write_buffer_limits(high=0)  # triggers pause_writing
             await self._drain_helper()
             if self.transport is not None:
                 self.transport.set_write_buffer_limits()
@@ -261,7 +257,7 @@ class ClientConnection(web.RequestHandler):
         except HttpProcessingError:
             return None  # in the middle of a body
         self._saw_eof = True
-        self.close()  # once it is answered
+        self.close()  # after the response is sent
         self.leave()
         return True
 
@@ -295,7 +291,7 @@ def _identify_process(pid: int, uid: int) -> Cause:
 
 
 def _set_send_buffer(own: socket.socket, size_bytes: int) -> None:
-    with suppress(OSError):  # the client has left
+    with suppress(OSError):  # the client has disconnected
         own.setsockopt(*_SEND_BUFFER, size_bytes)
 
 

@@ -45,7 +45,11 @@ class DebugRouter(Collaborator, kw_only=True):
     async def _report(
         self, process: DebugProcess, cleanup: AsyncExitStack
     ) -> AsyncGenerator[bytes, None]:
-        """Yield the process's output, with a status frame before and after it."""
+        """Yield the process's output, with a status frame before and after it.
+
+        Yields empty keepalive frames while there is no output. Closes `cleanup` before the last
+        frame.
+        """
         yield _frame_status(Id=process.id, Warnings=process.notices)
         output = Demultiplexer()  # a keepalive must not split a frame
         while True:

@@ -1,4 +1,4 @@
-"""The one map from kinds of failure to HTTP statuses, and the JSON body of an error.
+"""Map errors to HTTP statuses, and build the JSON body of an error response.
 
 The Content-Type must be exactly `application/json`: the CLI compares the whole header, and prints
 raw JSON when a charset follows.
@@ -88,7 +88,7 @@ def describe_failure(error: Exception, *, what: str) -> dict[str, object]:
 
 
 def convert_error(error: Exception, *, what: str) -> SampanError:
-    """Convert any exception to a SampanError; log an unforeseen one with its traceback."""
+    """Convert any exception to a SampanError; log an unexpected one with its traceback."""
     if isinstance(error, SampanError):
         return error
     if isinstance(error, OSError) and error.errno == errno.ENOSPC:

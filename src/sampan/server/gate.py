@@ -1,16 +1,16 @@
 """Split an HTTP request that asks for an upgrade from the raw stream behind it.
 
 aiohttp's parser takes whatever follows a request for the next request, unless that asked for a
-WebSocket: bytes that a client sends right behind `Upgrade: tcp`, before our answer, would be lost.
-So each request's head is held until it is complete. If it asks for an upgrade, only its body
-(Content-Length) goes on to the parser, and the rest is kept.
+WebSocket: bytes that a client sends right behind `Upgrade: tcp`, before our response, would be
+lost. So each request's head is buffered until it is complete. If it asks for an upgrade, only its
+body (Content-Length) is passed to the parser, and the rest is buffered.
 
     head --complete, no upgrade--> passing --next request--> head
     head --complete, upgrade-----> body --Content-Length bytes--> kept
     head --complete, an archive in chunks--> upload (kept, for inlet.py) --release--> passing
 
-gRPC clients may speak HTTP/2 from the first byte on (`direct`). The parser then gets a made-up
-`POST /grpc`, and all that they sent is kept.
+gRPC clients may speak HTTP/2 from the first byte on (`direct`). The parser then gets a synthetic
+`POST /grpc`, and everything that they sent is buffered.
 """
 
 import re
@@ -61,16 +61,16 @@ class UpgradeGate:
 
     @property
     def uploading(self) -> bool:
-        """True while the chunks of an archive are kept from the parser."""
+        """True while the chunks of an archive are withheld from the parser."""
         return self._state is _State.UPLOAD
 
     def release(self) -> bytes:
-        """Return what was kept of an upload, and let the rest pass."""
+        """Return and clear the buffered upload, and pass further input to the parser."""
         kept, self.kept, self._state = self.kept, bytearray(), _State.PASSING
         return bytes(kept)
 
     def next_request(self) -> None:
-        """Expect the head of a new request, now that the last one is answered."""
+        """Expect the head of a new request, after the response to the previous one."""
         if self._state is _State.PASSING:
             self._state = _State.HEAD
 
@@ -115,7 +115,7 @@ class UpgradeGate:
         return held[:cut] + self._feed_body(held[cut:])
 
     def _feed_body(self, data: bytes) -> bytes:
-        """Return the bytes of an upgrade request's body, and keep those that follow it."""
+        """Return the bytes of an upgrade request's body, and buffer those that follow it."""
         body = data[: self._body_left]
         rest = data[self._body_left :]
         self._body_left -= len(body)

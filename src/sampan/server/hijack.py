@@ -4,7 +4,7 @@
     POST .../attach, Upgrade: tcp   ->
                                     <-       HTTP/1.1 101 UPGRADED (200 OK without Upgrade)
     stdin bytes                     <->      output, framed or raw
-    shutdown of its writing side    ->       end of stdin; output goes on
+    shutdown of its writing side    ->       end of stdin; output continues
                                     <-       shutdown at the end of output; then close
 
 Bytes that the client sent before our response are kept. Backpressure applies in both directions. At
@@ -54,7 +54,7 @@ class ClientEnd(Protocol):
 
 
 class RawStream(asyncio.Protocol):
-    """The client's end of a hijacked connection. Takes the socket over when it is made."""
+    """The client's end of a hijacked connection. The constructor takes over the socket."""
 
     def __init__(self, connection: ClientConnection) -> None:
         self._connection = connection
@@ -117,7 +117,10 @@ class RawStream(asyncio.Protocol):
         return data
 
     async def write(self, data: bytes) -> None:
-        """Send bytes; wait while the client is behind. Raises ConnectionResetError if it left."""
+        """Send bytes; wait while the client is behind.
+
+        Raises ConnectionResetError if it has disconnected.
+        """
         if self._transport.is_closing():
             raise ConnectionResetError("client went away")
         self._transport.write(data)
@@ -152,7 +155,7 @@ def choose_content_type(call: EngineCall, *, tty: bool) -> str:
 
 
 async def upgrade(call: EngineCall, *, tty: bool) -> RawStream:
-    """Answer 101 (200 to a client that didn't ask for an upgrade) and take the socket over."""
+    """Respond 101 (200 if the client requested no upgrade) and take over the socket."""
     kind = choose_content_type(call, tty=tty)
     stream = RawStream(call.connection)
     if call.request.headers.get("Upgrade"):
@@ -192,6 +195,6 @@ async def _copy_input(stream: ClientEnd, session: HijackedProcess) -> None:
             await session.write(data)
         await session.close_stdin()
     except (OSError, SampanError) as error:
-        # The process ended or closed its stdin: its output may still be on the way.
+        # The process exited or closed its stdin, but it may still have unread output.
         log.debug("stdin ended early: %s", error)
         stream.discard_input()

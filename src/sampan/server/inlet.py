@@ -2,8 +2,8 @@
 
     client --chunked--> socket --> SocketInlet --read--> thread
 
-The gate keeps such a body from aiohttp's parser, which would add a third to the daemon's work. The
-parser gets what the thread leaves: the last chunk's line, or all that follows a failure.
+The gate withholds such a body from aiohttp's parser, which would add a third to the daemon's work.
+The parser gets what the thread leaves: the last chunk's line, or all that follows a failure.
 """
 
 import asyncio
@@ -70,7 +70,7 @@ class SocketInlet(ThreadInlet):
                 self._left = int(line[1], 16)
                 if self._left:
                     self._at = line.end()
-                else:  # the loop must notice again when the client leaves
+                else:  # the event loop must detect disconnects again
                     self._has_ended = True
                     self._loop.call_soon_threadsafe(self.close)
             elif not self._receive(may_wait=not pieces):
@@ -82,7 +82,7 @@ class SocketInlet(ThreadInlet):
 
         Raises InvalidArgument for malformed chunks, Cancelled, or ConnectionResetError.
         """
-        rest = self._data = self._data[self._at :]  # all that a stalled client keeps alive
+        rest = self._data = self._data[self._at :]  # limits the memory that a stalled client pins
         self._at = 0
         if rest.find(b"\n", 2) >= 0 or len(rest) > _LONGEST_LINE_BYTES:
             raise InvalidArgument("malformed chunked encoding")

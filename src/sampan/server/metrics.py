@@ -25,7 +25,7 @@ from prometheus_client.process_collector import ProcessCollector
 
 from sampan.wire.system import Info
 
-ACTIONS = {  # of containers, by the route that asks for them
+ACTIONS = {  # the `action` label, by route
     ("GET", "/containers/{id}/changes"): "changes",
     ("POST", "/commit"): "commit",
     ("POST", "/containers/create"): "create",
@@ -54,7 +54,7 @@ class EngineMetrics:
     def __init__(self, *, info: Callable[[], Info], counts: Callable[[], EngineCounters]) -> None:
         self._info = info
         self._counts = counts
-        disable_created_metrics()  # type: ignore[no-untyped-call]  # a series more for each
+        disable_created_metrics()  # type: ignore[no-untyped-call]  # they add a series per metric
         self._registry = CollectorRegistry()
         ProcessCollector(registry=self._registry)
         self._registry.register(self)
@@ -82,7 +82,7 @@ class EngineMetrics:
     def _make_histogram(self, name: str, about: str, actions: Iterable[str]) -> Histogram:
         made = Histogram(name, about, ("action",), registry=self._registry)
         for action in actions:
-            made.labels(action)  # there from the start, as dockerd's
+            made.labels(action)  # exported before the first use, as in dockerd
         return made
 
     def _set_facts(self, info: Info) -> None:
@@ -103,7 +103,7 @@ class EngineMetrics:
         gauge.labels(**facts).set(1)
 
     def observe(self, method: str, route: str, status: int, seconds: float) -> None:
-        """Record an answered request; `route` is its template."""
+        """Record a completed request; `route` is its template."""
         key = method, route
         if key in ACTIONS:
             self._actions.labels(ACTIONS[key]).observe(seconds)

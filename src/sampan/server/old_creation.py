@@ -1,6 +1,6 @@
-"""Translate create requests of older API versions into today's form. Pure.
+"""Translate create requests of older API versions into the current form. Pure.
 
-Fields that a version didn't have yet are ignored, as they were; defaults are those of its time.
+Fields that a version didn't have yet are ignored, and that version's defaults apply.
 """
 
 import msgspec
@@ -17,7 +17,7 @@ def adapt_request(request: CreateRequest, version: ApiVersion) -> CreateRequest:
 
     Raises InvalidArgument for options that Docker refuses in that version.
     """
-    if version >= (1, 52):  # a hardware address is an endpoint's, not the container's
+    if version >= (1, 52):  # the MAC address belongs to an endpoint, not the container
         return msgspec.structs.replace(request, MacAddress="")
     if version >= (1, 45):
         return request

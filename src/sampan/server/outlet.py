@@ -34,7 +34,7 @@ class SocketOutlet:
         return True
 
     def write(self, pieces: list[bytes | memoryview]) -> None:
-        """Send the pieces as one HTTP chunk, blocking while the socket is full."""
+        """Send the buffers as one HTTP chunk, blocking while the socket is full."""
         size = b"%x\r\n" % sum(map(len, pieces))
         left = [memoryview(piece) for piece in (size, *pieces, b"\r\n")]
         while left:

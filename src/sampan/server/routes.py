@@ -1,4 +1,4 @@
-"""The route table as data, and finding the row for a request.
+"""The route table as data, and route lookup.
 
 A template is literal text with the parameters `{id}` (one segment) or `{name:.*}` (greedy: image
 names contain slashes and colons). Literal templates take precedence over parameterized ones, and
@@ -42,9 +42,9 @@ def answer(
     status: int = 200,
     since: ApiVersion = MINIMUM,
 ) -> EngineRoute:
-    """Return the route `METHOD /template` that answers with the result of `work` as JSON.
+    """Return the route `METHOD /template` that responds with the result of `action` as JSON.
 
-    A coroutine is awaited first. For None the answer has no body.
+    An awaitable result is awaited first. For None, the response has no body.
     """
 
     async def handle(call: "EngineCall") -> web.StreamResponse:
@@ -58,7 +58,7 @@ def answer(
 def with_body(
     kind: type[Body], work: Callable[["EngineCall", Body], object]
 ) -> Callable[["EngineCall"], object]:
-    """Return work for `answer` that also gets the request's JSON body, as `kind`."""
+    """Wrap `action` for `json_route`, so that it also gets the JSON body, decoded as `kind`."""
 
     async def read(call: "EngineCall") -> object:
         return await _settle(work(call, await call.body(kind)))
@@ -84,7 +84,7 @@ async def _settle(result: object) -> object:
 
 
 def _compile_template(template: str) -> re.Pattern[str]:
-    """WAIT_BEFORE, WRITE and WAIT_AFTER"""
+    """Compile a route template to a regex with a named group for each parameter."""
     parts = []
     position = 0
     for hole in _HOLE.finditer(template):

@@ -26,13 +26,13 @@ log = logging.getLogger(__name__)
 async def run_while_connected(
     gone: "asyncio.Future[None]", work: Coroutine[Any, Any, Result]
 ) -> Result:
-    """Await `work`; if `gone` is done first, cancel the work and raise ConnectionError."""
+    """Await `work`; if `disconnected` completes first, cancel it and raise ConnectionError."""
     task = asyncio.ensure_future(work)
     try:
         waited: set[asyncio.Future[Any]] = {task, gone}
         await asyncio.wait(waited, return_when=asyncio.FIRST_COMPLETED)
     finally:
-        # Also when we are cancelled ourselves: the work never outlives its call.
+        # This also runs if the caller is cancelled: the work never outlives its call.
         if not task.done():
             task.cancel()
             await asyncio.wait({task})
@@ -70,10 +70,11 @@ async def send_bytes(
     headers: Mapping[str, str] | None = None,
     outlet: SocketOutlet | None = None,
 ) -> web.StreamResponse:
-    """Send the chunks as they come. With `at_once` the headers go out before the first chunk.
+    """Stream the chunks as the response body, and close `chunks`.
 
-    With `outlet`, the producer of `chunks` may write to the outlet instead. Closes `chunks`. Raises
-    ConnectionError if the client disconnects, or if `chunks` fails after the headers.
+    With `eager_headers`, the headers are sent without waiting for the first chunk. With `outlet`,
+    the producer of `chunks` may write to the outlet instead. Raises ConnectionError if the client
+    disconnects, or if `chunks` fails after the headers.
     """
     response = call.stream(content_type, **(headers or {}))
     if outlet is not None:

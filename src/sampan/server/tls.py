@@ -3,13 +3,13 @@
     socket <-> TlsLink (asyncio's protocol) <-> SSLObject over memory buffers
                                             <-> TlsTransport <-> ClientConnection or RawStream
 
-asyncio's own TLS answers a client's close_notify by closing the whole connection. `docker run -i`
-sends one to say "end of stdin" and goes on reading, so here it only ends the reading side
+asyncio's own TLS reacts to a client's close_notify by closing the whole connection. `docker run -i`
+sends one to signal the end of stdin and continues reading, so here it only closes the reading side
 (`eof_received`), and `write_eof` sends ours without stopping to read.
 
-* The protocol above is made once the handshake is over; a client that fails it never reaches it.
+* The protocol above is created only after a successful handshake.
 * A TCP EOF counts as a disconnect: clients half-close with close_notify.
-* A client that speaks plain HTTP is told so, in plain HTTP.
+* A client that speaks plain HTTP gets a plain HTTP 400 response.
 """
 
 import asyncio
@@ -31,7 +31,7 @@ _NOT_TLS = (
 
 
 class TlsLink(asyncio.Protocol):
-    """The TLS layer of one client's socket. `make` returns the protocol that runs above it."""
+    """The TLS layer of one client's socket; `protocol_factory` creates the protocol above it."""
 
     def __init__(self, context: ssl.SSLContext, make: Callable[[], asyncio.Protocol]) -> None:
         self._make = make
@@ -64,7 +64,7 @@ class TlsLink(asyncio.Protocol):
             self._upper.deliver()
 
     def eof_received(self) -> None:
-        """Let asyncio close the socket: the client has gone."""
+        """Let asyncio close the socket: the client has disconnected."""
 
     def connection_lost(self, exc: Exception | None) -> None:
         if self._deadline is not None:
@@ -80,7 +80,7 @@ class TlsLink(asyncio.Protocol):
         if self._upper is not None:
             self._upper.protocol.resume_writing()
 
-    # --- inside -------------------------------------------------------------------------------
+    # --- internal -----------------------------------------------------------------------------
 
     def _shake_hands(self) -> None:
         """Advance the TLS handshake, and start the protocol above once it is complete."""
@@ -122,7 +122,7 @@ class TlsTransport(asyncio.Transport):
         self._tls = tls
         self._incoming, self._outgoing = buffers
         self._paused = False
-        self._eof = False  # the client's close_notify has come
+        self._eof = False  # the client's close_notify has arrived
         self._eof_sent = False
 
     # --- called by the link -------------------------------------------------------------------

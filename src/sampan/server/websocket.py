@@ -1,13 +1,13 @@
-"""Attach over a WebSocket: the same conversation as the raw stream, in messages.
+"""Attach over a WebSocket: the same exchange as the raw stream, in messages.
 
     client                                   engine
     GET .../attach/ws, Upgrade: websocket ->
                                           <- 101, no subprotocol, no compression
     message: stdin bytes                  <-> message: output, never framed, both streams in one
-    close                                 ->  end of stdin and of the conversation
+    close                                 ->  end of stdin and of the session
                                           <-  close at the end of output
 
-Messages to the client are binary from API 1.28 on and text before; from it either kind is taken.
+Messages to the client are binary from API 1.28 on and text before; the client may send either kind.
 aiohttp drops the connection once the call's handler returns.
 """
 
@@ -54,7 +54,7 @@ class WebSocketStream:
                     return b""
 
     async def write(self, data: bytes) -> None:
-        """Send output, without frame headers. Raises ConnectionResetError if the client left."""
+        """Send output, without frame headers. Raises ConnectionResetError on a disconnect."""
         payload = self._unframed(data)
         if not payload:
             return
@@ -73,7 +73,7 @@ class WebSocketStream:
             continue
 
     async def finish(self) -> None:
-        """Close the WebSocket, and wait briefly for the client's answer."""
+        """Close the WebSocket, and wait briefly for the client's close frame."""
         with suppress(ConnectionError):
             await self._socket.close()
 
@@ -94,7 +94,7 @@ class _Unframing:
 
 
 async def accept(call: EngineCall, *, tty: bool) -> tuple[web.WebSocketResponse, WebSocketStream]:
-    """Answer 101. Raises InvalidArgument when the client asked for no WebSocket."""
+    """Complete the WebSocket handshake. Raises InvalidArgument for any other request."""
     socket = web.WebSocketResponse(
         timeout=CLOSE_S, compress=False, max_msg_size=MESSAGE_LIMIT_BYTES
     )

@@ -169,6 +169,7 @@ class BlobWriter:
             raise WrongBlobDigest(expected=expected, actual=self.digest)
         with _reporting_full_disk():
             os.fchmod(self._descriptor, 0o400)
+            # Sync before the rename, so that a visible blob is complete after a crash.
             os.fsync(self._descriptor)
             self._publish(self._path, self.digest)
         self._close()
@@ -207,7 +208,7 @@ class PartialWriter(BlobWriter):
 
     @property
     def kept_bytes(self) -> int:
-        """Return the number of bytes that an earlier download left in the file."""
+        """The number of bytes that an earlier download left in the file."""
         return self._kept
 
     def keep(self) -> None:
@@ -277,7 +278,7 @@ class ContentStore:
         fsync_dir(self._blobs)
 
     def path(self, digest: Digest) -> Path:
-        """Return where the blob is or would be; checks the digest, as it becomes a file name."""
+        """Return the blob's path, whether or not it exists. Raises for an invalid digest."""
         return self._blobs / encoded(parse_digest(digest))
 
     def open(self, digest: Digest) -> BinaryIO:
@@ -355,7 +356,7 @@ def _read_mtime_s(path: Path) -> float:
 
 
 def _remove_partial(path: Path) -> None:
-    """Delete a partial download, unless somebody is writing it."""
+    """Delete a partial download, unless a writer has locked it."""
     descriptor = lock_partial(path)
     if descriptor is not None:
         path.unlink(missing_ok=True)

@@ -1,4 +1,4 @@
-"""Walk and measure trees. Files that vanish meanwhile, or lie beyond PATH_MAX, don't count."""
+"""Walk and measure trees. Files that vanish during the walk or exceed PATH_MAX are not counted."""
 
 import os
 import stat
@@ -6,13 +6,13 @@ from collections.abc import Iterator
 from contextlib import nullcontext, suppress
 from pathlib import Path
 
-_BLOCK = 512  # the unit of st_blocks, whatever the file system's own
+_BLOCK = 512  # the unit of st_blocks, regardless of the file system's block size
 
 
 def measure_allocated(path: Path, *, below_only: bool = False) -> int:
     """Return the disk space of a file or tree as `du` counts it: blocks, each inode once.
 
-    `below_only` leaves the directory itself out, so that an empty one counts nothing.
+    `below_only` excludes the directory itself, so that an empty directory measures 0.
     """
     try:
         top = path.lstat()
@@ -46,7 +46,7 @@ def _walk(path: Path) -> Iterator[tuple[os.stat_result, bool]]:
 def walk_tree(
     root: str | Path, *, is_changing: bool = False
 ) -> Iterator[tuple[str, os.stat_result]]:
-    """Yield the path below `root` and the status of each entry, first of `root` itself.
+    """Yield each entry's path below `root` and its lstat, starting with "" for `root`.
 
     If the tree `is_changing`, unreadable entries are skipped. Otherwise they raise OSError.
     """

@@ -37,10 +37,10 @@ class CollectedGarbage(Struct, frozen=True):
 
 
 class GarbageCollector(StoreUser, kw_only=True):
-    """Thread-safe: collections wait for each other.
+    """Deletes unreferenced blobs and snapshots. Thread-safe; collections are serialized.
 
     `active` names the active snapshots in use (containers, build steps). `by_layer` are documents
-    whose ids are diff ids; a whole collection removes those of layers that no image has.
+    whose ids are diff ids; a full collection removes those of layers that no image has.
     """
 
     active: Callable[[], Iterable[str]]
@@ -72,7 +72,8 @@ class GarbageCollector(StoreUser, kw_only=True):
             marked.update(() if only_released else self.images.tops.reachable())  # late documents
             removed, snapshot_bytes = self._sweep_snapshots(everything, marked)
             blobs, blob_bytes = self._sweep_content(digests, marked)
-            self.images.uses.release(list(filter(self._is_here, released - marked)))  # leased
+            # Parts that a lease protected remain candidates for the next collection.
+            self.images.uses.release(list(filter(self._is_here, released - marked)))
             self.content.clean_partial()
             if not only_released:
                 self._sweep_documents()
@@ -159,7 +160,7 @@ def _remove_files(path: Path) -> None:
 
 
 def _list_lineage(snapshot: Snapshot, everything: Mapping[str, Snapshot]) -> list[str]:
-    """Return the keys of a snapshot and of its ancestors in `everything`."""
+    """Return the keys of a snapshot and of its ancestors in the mapping."""
     lineage: list[str] = []
     following: Snapshot | None = snapshot
     while following is not None:

@@ -43,7 +43,7 @@ def clear_images(
 ) -> list[Cleared]:
     """Remove images with their names, stopping before the first that has other platforms.
 
-    With `untagged`, images that have a tag are left alone.
+    With `only_untagged`, tagged images are skipped. Returns one result for each processed image.
     """
     done = []
     for identifier in identifiers:
@@ -54,7 +54,10 @@ def clear_images(
 
 
 def _clear(cursor: sqlite3.Cursor, identifier: Digest, *, untagged: bool) -> Cleared:
-    """Delete the image's names and, if childless, the image; `untagged` spares a tagged one."""
+    """Delete the image's names and, if it has no children, the image; else mark it released.
+
+    With `only_untagged`, a tagged image is skipped.
+    """
     names = parse_names(cursor.execute(NAMES, (identifier,)))
     if untagged and any(name.tag is not None for name in names):
         return Cleared((), is_removed=False)

@@ -22,7 +22,7 @@ COLUMNS = "id, manifest, layers, chain_id, size_bytes, parent, created_ns, tagge
 class Image(Struct, frozen=True):
     """One image. `size_bytes` is the sum of its unpacked layers; 0 in a time means never.
 
-    `tagged_ns` is negative when users have removed the image and only others, built on it, keep it.
+    `tagged_ns` is negative if the user has removed the image and only its children retain it.
     """
 
     id: Digest
@@ -59,7 +59,7 @@ def top_layer(image: Image) -> LocalLayer | None:
 
 
 def replace_layers(column: bytes, others: Mapping[Digest, Descriptor]) -> bytes:
-    """Return the column `layers` with blobs replaced by their counterparts in `others`."""
+    """Return the column `layers` with blobs replaced according to `replacements`."""
     return msgspec.json.encode(
         [others.get(layer.digest, layer) for layer in _decode_layers(column)]
     )

@@ -32,7 +32,7 @@ class NoSuchImage(NotFound):
 
 
 class ImageRows:
-    """Thread-safe; methods block on the disk."""
+    """The image table. Thread-safe; methods block on the disk."""
 
     def __init__(self, database: Database, content: ContentStore) -> None:
         self._replaced: dict[Digest, Descriptor] = {}
@@ -78,7 +78,7 @@ class ImageRows:
         marks = ", ".join("?" * len(to_row(image)))
         with self._database.transaction() as cursor:
             cursor.execute(
-                f"INSERT INTO images ({COLUMNS}) VALUES ({marks})"  # noqa: S608 - `rest` is ours - constants
+                f"INSERT INTO images ({COLUMNS}) VALUES ({marks})"  # noqa: S608 - only constants
                 " ON CONFLICT (id) DO UPDATE SET"
                 " manifest = coalesce(excluded.manifest, manifest), layers = excluded.layers,"
                 " parent = coalesce(excluded.parent, parent),"
@@ -114,7 +114,7 @@ class ImageRows:
         return {identifier for (identifier,) in self._database.query("SELECT id FROM images")}
 
     def is_in_memory(self, identifier: Digest) -> bool:
-        """Return whether the image was read lately and not removed since. Doesn't block."""
+        """Return whether the image was read recently and not removed since. Doesn't block."""
         return identifier in self._specs
 
     def children(self, identifier: Digest) -> Images:
@@ -138,7 +138,7 @@ class ImageRows:
             )
 
     def replace_blobs(self, others: Mapping[Digest, Descriptor]) -> None:
-        """Replace layer blobs by their compressed counterparts in `others`, in all images."""
+        """Replace layer blobs by their compressed `replacements`, in all images."""
         self._replaced.update(others)
         with self._database.transaction() as cursor:
             for old in others:
@@ -173,12 +173,12 @@ class ImageRows:
             cursor.execute(RELEASE, (identifier,))
 
     def reclaim(self, identifier: Digest) -> None:
-        """Undo `release`: users have the image again."""
+        """Undo `release`: mark the image as owned by the user again."""
         with self._database.transaction() as cursor:
             cursor.execute(RECLAIM, (0, identifier))
 
     def clear(self, images: Sequence[Image], *, untagged: bool) -> Sequence[Cleared]:
-        """Remove images with their names in one commit; image_clearing.py says which stay."""
+        """Remove images with their names in one commit; see `remove_images` for the rules."""
         with self._database.transaction() as cursor:
             done = clear_images(cursor, [image.id for image in images], untagged=untagged)
             if any(outcome.names or outcome.is_removed for outcome in done):

@@ -40,7 +40,10 @@ _FACTS = (
 
 
 class _User(Struct, frozen=True, gc=False):
-    """An image or a top. An image's last part is its uppermost layer, if it has layers."""
+    """An image or a root manifest.
+
+    An image's last part is its uppermost layer, if it has layers.
+    """
 
     parts: tuple[str, ...] = ()
     is_owned: bool = False
@@ -66,11 +69,11 @@ class ImageUses:
         self._counts: Counter[str] = Counter()
         self._owned: Counter[str] = Counter()
         self._ending_with: dict[str, set[str]] = {}  # the images, by their last part
-        self._unowned: set[str] = set()  # those of its keys that aren't in `_owned`
+        self._unowned: set[str] = set()  # last parts that no owned image uses
         self._released: set[str] = set()
 
     def count(self, parts: Iterable[str]) -> dict[str, int]:
-        """Return the number of users of those parts that have any."""
+        """Return the reference count of each part, omitting unreferenced parts."""
         with self._knowing():
             return {part: self._counts[part] for part in parts if part in self._counts}
 
@@ -80,7 +83,7 @@ class ImageUses:
             return self._list_parts(keys)
 
     def list_listed(self) -> set[str]:
-        """Return the ids of all images but the nameless steps."""
+        """Return the ids of all images except unnamed build steps."""
         with self._knowing():
             return set(self._listed)
 
@@ -95,7 +98,7 @@ class ImageUses:
             return {image for last in lasts for image in self._ending_with[last]}
 
     def release(self, parts: Iterable[str] = ()) -> None:
-        """Note parts that may be garbage now. Also call it before removing images or names."""
+        """Record parts that may be garbage now. Also call this before removing images or names."""
         with self._knowing():
             self._released.update(parts)
 

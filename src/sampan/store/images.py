@@ -29,13 +29,13 @@ Digests = list[Digest]
 Texts = list[str]
 
 _WHOLE_ID = re.compile(r"[0-9a-f]{64}")
-_NOTE_DIGEST = (  # of an image that may have been removed while it was pushed
+_NOTE_DIGEST = (  # a no-op if the image was removed during the push
     "INSERT OR REPLACE INTO image_digests SELECT ?1, ?2, id FROM images WHERE id = ?3"
 )
 
 
 class ImageStore(ImageRows):
-    """Thread-safe; methods block on the disk."""
+    """The image table, with tags and repository digests. Thread-safe; methods block on the disk."""
 
     def __init__(self, database: Database, content: ContentStore) -> None:
         super().__init__(database, content)
@@ -116,7 +116,7 @@ class ImageStore(ImageRows):
                 forget_member(cursor, top, image, chosen)
 
     def untag(self, reference: Reference) -> None:
-        """Forget a name, or a name@digest. Idempotent; the image stays."""
+        """Remove a tag or a name@digest. Idempotent; the image is retained."""
         with self._database.transaction() as cursor:
             if reference.digest is not None:
                 cursor.execute(

@@ -2,7 +2,7 @@
 
     with leases.hold() as lease:
         manifest = writer.write_manifest(image, lease, annotations={...})  # for each platform
-        parts = [Part(image, manifest, (Attestation(...),))]
+        parts = [IndexPart(image, manifest, (Attestation(...),))]
         top = writer.write_index(parts, lease)
         image = writer.publish(top, parts, tags=[...])  # the commit point
 
@@ -59,7 +59,10 @@ class IndexPart(Struct, frozen=True):
 
 
 class IndexWriter(StoreUser, kw_only=True):
-    """Thread-safe; methods block on the disk. `lease` keeps what they write."""
+    """Writes manifests and indexes, protected by the caller's `lease`.
+
+    Thread-safe; methods block on the disk.
+    """
 
     def write_manifest(
         self,
@@ -109,7 +112,8 @@ class IndexWriter(StoreUser, kw_only=True):
     ) -> Descriptor:
         """Store an index of the images, followed by their attestations.
 
-        With `as_artifacts` these name their images as subject; else they have the form of images.
+        With `as_artifacts` the attestations are OCI artifacts with a subject; otherwise they are
+        stored as images.
         """
         media_type = mediatypes.OCI_INDEX if is_oci else mediatypes.DOCKER_INDEX
         entries = [_make_index_entry(part) for part in parts]

@@ -49,7 +49,7 @@ class IngestedLayer(Struct, frozen=True):
 
 
 class _Pipe:
-    """Chunks from one thread to another, at most a few MiB at a time.
+    """A bounded queue of chunks from one thread to another.
 
     Waking a thread is costly, so the reader of a fast writer is woken once for each batch.
     """
@@ -112,7 +112,7 @@ class _Pipe:
             self._changed.notify_all()
 
     def close(self) -> None:
-        """Drop all that is written from now on, as the reader is gone."""
+        """Close the reading side: discard queued chunks and all later writes."""
         with self._changed:
             self._deaf = True
             self._chunks.clear()
@@ -189,13 +189,13 @@ class LayerIngest:
         self.abort()
 
     def write(self, chunk: Bytes) -> None:
-        """Take the next chunk, waiting while the threads are behind. Raises their failure."""
+        """Queue the next chunk, blocking while the threads are behind. Raises their failure."""
         self._check()
         self._to_blob.write(chunk)
         self._to_tree.write(chunk)
 
     def try_write(self, chunk: Bytes) -> bool:
-        """Take the next chunk if that needs no waiting; return whether it was taken."""
+        """Queue the next chunk unless that would block; return whether it was queued."""
         self._check()
         if self._to_blob.full or self._to_tree.full:
             return False
@@ -320,7 +320,7 @@ class LayerIngest:
             thread.join()
 
     def _forget_writer(self) -> None:
-        """Close the kept bytes' file, and end the blob's writer without committing."""
+        """Close the partial file's reader, and delete the blob without committing it."""
         self._kept.close()
         with self._writer:
             pass  # exiting without a commit deletes the file

@@ -1,7 +1,7 @@
 """The export format of the build cache: a document that lists a build's steps.
 
-    steps    key, the image that it continued, config document of the image that came out
-    layers   the blobs that steps made; a step names its own by number
+    steps    key, parent image, and the config of the resulting image
+    layers   the blobs that steps created; a step refers to its layer by index
 
 The document is stored as the config of a manifest (registry, OCI layout), or compressed inside an
 image's config (inline cache), where it refers to the image's layers.
@@ -112,7 +112,8 @@ def select_final_steps(
         image = result.image
         step = by_image.get(result.identity)
         if step is None and image is not None and image.parent is not None:
-            step = by_image.get(image.parent)  # the same with a cache inside, see `embed_steps`
+            # The image without the inline cache, see `embed_steps`.
+            step = by_image.get(image.parent)
         while step is not None and step.result.identity not in final_steps:
             final_steps[step.result.identity] = step
             step = by_image.get(step.key.parts.base)
@@ -140,9 +141,9 @@ def decode(data: bytes) -> CacheDocument:
 def embed_steps(
     image: Image, steps: Iterable[SolvedStep], read: Callable[[Digest], bytes]
 ) -> bytes:
-    """Return the image's config with its own steps inside.
+    """Return the image's config with its steps embedded as an inline cache.
 
-    Layers are known by their number only, since a push may compress them.
+    Layers are identified by index only, since a push may compress them.
     """
     layers = dict(zip(image.spec.rootfs.diff_ids, image.layers, strict=True))
     document = make_cache_document(steps, layers, read)

@@ -33,9 +33,9 @@ from sampan.oci.digest import Digest
 from sampan.oci.image_config import History, ImageSpec
 from sampan.store.images import Image
 
-_BUILDKIT = "buildkit.dockerfile.v0"  # in the comments of its entries
+_BUILDKIT = "buildkit.dockerfile.v0"  # the comment of BuildKit's history entries
 _COPY = re.compile(r"((?:COPY|ADD) (?:--ch(?:own|mod)=\S+ )*+).* (/.*)", re.DOTALL)
-_PORT = re.compile(r"([\d-]+)(?:/(\w+))?")  # of `80` as of `map[80/tcp:{}]`
+_PORT = re.compile(r"([\d-]+)(?:/(\w+))?")  # matches both `80` and `map[80/tcp:{}]`
 
 
 class ImageHistory:
@@ -54,7 +54,10 @@ class ImageHistory:
         self.blobs = blobs
 
     def find(self, key: CacheKey) -> ExportedStep | None:
-        """Return the step if the history continues its base image with it. Blocks."""
+        """Return the step if it is the history's next entry after its base image, or None.
+
+        Blocks.
+        """
         if key.record is None:
             return None
         state = ImageState(self._get(Digest(key.parts.base)) if key.parts.base else None)
@@ -69,12 +72,12 @@ class ImageHistory:
         return ExportedStep(key=key.digest, base=key.parts.base, config=config, layer=number)
 
     def find_apart(self, apart: str) -> ExportedStep | None:
-        """Return None: a history doesn't say which layers fit on other bases."""
+        """Return None: a history doesn't say which layers are reusable on other bases."""
         return None
 
 
 def find_next(image: ImageSpec, below: ImageSpec, record: StepRecord) -> History | None:
-    """Return the history entry by which `image` continues `below` with this step. Pure."""
+    """Return this step's history entry if `image` is `base` followed by the step; else None."""
     count = len(below.history)
     layers = below.rootfs.diff_ids
     if list(map(_normalise_entry, image.history[:count])) != list(

@@ -1,6 +1,6 @@
 """Import of cached steps from a cache document named by the user.
 
-    key found -> config and layers checked -> missing layers fetched -> an image of ours
+    key found -> config and layers checked -> missing layers fetched -> a local image
 
 An imported step must be consistent with its parent image. The parent must exist locally, and its
 layers and history must be a prefix of the new image's. The step may add at most one layer, which
@@ -36,7 +36,7 @@ class LayerBlobs(Protocol):
     async def fetch(
         self, spec: ImageSpec, layers: Sequence[Descriptor], lease: Lease
     ) -> tuple[Descriptor, ...]:
-        """Bring the layers into the content store, under `lease`; return their blobs as stored."""
+        """Fetch the layers into the content store, under `lease`; return their blobs as stored."""
         ...
 
 
@@ -54,7 +54,7 @@ class ImportedCache(Protocol):
         ...
 
     def find_apart(self, apart: str) -> ExportedStep | None:
-        """Find the step whose layer has the key `apart`, which ignores the base's config."""
+        """Find the step with this layer key, which ignores the base's config."""
 
 
 class DocumentCache(Struct, frozen=True):
@@ -67,12 +67,12 @@ class DocumentCache(Struct, frozen=True):
         return next((step for step in self.document.steps if step.key == key.digest), None)
 
     def find_apart(self, apart: str) -> ExportedStep | None:
-        """Find the step whose layer has the key `apart`, which ignores the base's config."""
+        """Find the step with this layer key, which ignores the base's config."""
         return next((step for step in self.document.steps if step.apart == apart), None)
 
 
 class CacheWithImports(CacheView, kw_only=True):
-    """See records.StepCache. Looks into `cache` first, then into `imports`."""
+    """A StepCache that looks in `cache` first, then in `imports`."""
 
     imports: Sequence[ImportedCache]
 
@@ -95,7 +95,7 @@ class CacheWithImports(CacheView, kw_only=True):
         return None
 
     async def find_layer(self, apart: str) -> LocalLayer | None:
-        """Find the layer with the layer key `apart` locally, or else import it."""
+        """Find the layer with this layer key locally, or import it; import errors are logged."""
         layer = await self.cache.find_layer(apart)
         if layer is not None:
             return layer
@@ -161,7 +161,7 @@ class CacheWithImports(CacheView, kw_only=True):
 
 
 def check(spec: ImageSpec, layers: Sequence[Descriptor], base: Image | None) -> None:
-    """Check that an imported step's layers and history continue `base`. Raises BadCacheDocument."""
+    """Check that an imported step's layers and history extend `base`. Raises BadCacheDocument."""
     before = ImageState(base).spec
     diff_ids = spec.rootfs.diff_ids
     below = before.rootfs.diff_ids

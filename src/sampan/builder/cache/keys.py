@@ -1,6 +1,6 @@
 """Cache keys: a step's inputs as one digest and, to explain a miss, by name.
 
-    key = sha256 over kind, base, parts          base: the identity of the state that it continues
+    key = sha256 over kind, base, parts          base: the identity of the parent state
     apart = sha256 over kind, layers, parts      COPY: its layer fits on an image with these layers,
                                                  and with --link on any
 
@@ -8,8 +8,8 @@ The digest covers everything that can affect the result: arguments, environment,
 (including health check and triggers), platform and file contents. `files` is used only to explain
 misses; file contents enter the digest through the operation's content hash.
 
-Values are kept as they are while they are short, and as hashes beyond that. Of a selection with
-very many files only directories are kept, each with a hash of what is in it.
+Short values are stored verbatim, and long values as hashes. For a selection with very many files,
+only one hash per directory is stored.
 """
 
 import hashlib
@@ -21,7 +21,7 @@ from msgspec import field
 from sampan.builder.exporters import StepRecord
 
 KEPT_FILES = 2000  # above this, hashes are stored per directory
-_SHOWN = 120  # characters of a value
+_SHOWN = 120  # longer values are stored as hashes
 _HASH_DIGITS = 16
 
 
@@ -30,7 +30,7 @@ class KeyParts(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
 
     kind: str
     base: str = ""
-    sources: tuple[str, ...] = ()  # identities of what files come from
+    sources: tuple[str, ...] = ()  # identities of the files' sources
     files: dict[str, str] = {}
     arguments: dict[str, str] = {}
     environment: dict[str, str] = {}
@@ -40,9 +40,10 @@ class KeyParts(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
 class CacheKey(msgspec.Struct, frozen=True):
     """Identifies the inputs of a step.
 
-    `digest` covers everything. `apart` leaves out the base image or all but its layers, so that
-    COPY's layer can be reused on another one; it is empty if the step depends on its base. `record`
-    is the step's history entry, None if more than that decides the result.
+    `digest` covers everything. `apart`, the layer key, leaves out the base image or all but its
+    layers, so that COPY's layer can be reused on another one; it is empty if the step depends on
+    its base. `record` is the step's history entry, or None if the result depends on more than that
+    entry.
     """
 
     digest: str
@@ -52,9 +53,9 @@ class CacheKey(msgspec.Struct, frozen=True):
 
 
 class StepPlace(msgspec.Struct, frozen=True, kw_only=True):
-    """The place of a vertex in its Dockerfile, by which its last build is found.
+    """The location of a vertex in its Dockerfile, which is used to find its last build.
 
-    `build` tells different projects apart; `arguments` are the build arguments that the instruction
+    `build` distinguishes projects; `arguments` are the build arguments that the instruction
     sees; `base` is the name on its stage's FROM.
     """
 
@@ -109,7 +110,7 @@ def _shorten(value: object) -> str:
 
 
 def _fold_files(files: Mapping[str, str]) -> dict[str, str]:
-    """Return short hashes by path; of too many files, by directory."""
+    """Return short hashes by path, or by directory if there are too many files."""
     if len(files) <= KEPT_FILES:
         return {path: digest[:_HASH_DIGITS] for path, digest in files.items()}
     parents = {path.rpartition("/")[0] for path in files}

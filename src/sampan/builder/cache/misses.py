@@ -13,16 +13,16 @@ import msgspec
 from sampan.builder.cache.keys import CacheKey, KeyParts, StepPlace
 from sampan.builder.progress import Changed, Reason
 
-_MOST = 20  # reasons
+_MOST = 20  # per cache miss
 _RUN = "exec"
 
 
 class StepInputs(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
-    """The remembered text and inputs of a step."""
+    """The stored text and inputs of a step."""
 
     text: str = ""
     base: str = ""  # the name on FROM
-    first: bool = False  # of its stage
+    first: bool = False  # the first step of its stage
     arguments: dict[str, str] = {}
     parts: KeyParts
 

@@ -2,7 +2,7 @@
 
     <root>/<key>/record.json    the id as written; the file's time is that of the last use
     <root>/<key>/0              the cache; 1, 2, ... are copies of parallel `private` writers
-    <root>/.new-*  .old-*       being filled or removed; a restart throws them away
+    <root>/.new-*  .old-*       being filled or removed; a restart deletes them
 
 `key` is a hash of namespace, id and origin, so an id is never used as a path. A directory gets its
 initial content, owner and mode before it is renamed into place. Holders are tracked only in memory,
@@ -110,7 +110,7 @@ class CacheMounts:
         return await self._workers.run(self._list, in_use)
 
     async def remove(self, keys: Sequence[str]) -> int:
-        """Remove those of the caches that no step holds, and return the freed bytes."""
+        """Remove the caches, skipping those in use, and return the freed bytes."""
         freed = 0
         for key in keys:
             if key in self._held or key in self._removing:
@@ -124,7 +124,7 @@ class CacheMounts:
                     self._changed.notify_all()
         return freed
 
-    # --- who holds what ---------------------------------------------------------------------
+    # --- holders ----------------------------------------------------------------------------
 
     async def _take(self, wish: CacheMountSpec) -> int:
         """Wait for a usable instance of the cache, hold it, and return its number."""
@@ -164,7 +164,7 @@ class CacheMounts:
     # --- on disk ----------------------------------------------------------------------------
 
     def _ensure_copy(self, wish: CacheMountSpec, number: int, fill: Fill | None) -> Path:
-        """Return the directory of a cache's copy; make it first if it isn't there."""
+        """Return the directory of a cache's copy, creating it if needed, and record the use."""
         folder = self._root / wish.key
         path = folder / str(number)
         record = folder / _RECORD
@@ -215,6 +215,7 @@ class CacheMounts:
             return 0
         size_bytes = measure_allocated(folder, below_only=True)
         old = Path(tempfile.mkdtemp(prefix=_OLD, dir=self._root))
+        # Rename first, so that a crash can't leave a half-deleted cache under its key.
         folder.rename(old / key)
         shutil.rmtree(old, ignore_errors=True)
         return size_bytes

@@ -1,18 +1,19 @@
-"""The build cache: the images that steps made, by the key of their inputs.
+"""The build cache: the images that steps produced, by the key of their inputs.
 
     documents of kind "buildcache"
-        <key>           Entry: the image that came out, when, how often it was used, its inputs
-        at:<place>      the key that a step of a Dockerfile had the last time (see Step.places)
+        <key>           CachedStep: the resulting image, its times, use count and inputs
+        at:<location>   the key that a Dockerfile step had in its last build (see StepLocation)
+        apart:<key>     the key of a step that produced the layer with this layer key
         result:<image>  this image was a build's result: it is the user's, not the cache's
 
 Only entries written by this builder are trusted. An image's own metadata (history, parent) never
 makes it a cache hit, unless the user names the image as a cache source (history.py).
 
-The images themselves are ordinary ones: when one has been removed, its entry is dead and goes away
-when it is met, or by pruning. That an entry was used is kept in memory until the next write: a
-build that is cached from end to end writes nothing.
+The images are ordinary images. If an image is removed, its entry is deleted at the next lookup or
+prune. Use counts are buffered in memory until the next write, so a fully cached build writes
+nothing.
 
-Entries that were used since the oldest running build began are in use, and stay.
+Entries that were used since the oldest running build began are in use, and are not pruned.
 """
 
 import asyncio
@@ -68,7 +69,7 @@ class StepCache(Protocol):
     async def find(self, key: CacheKey, step: StepPlace) -> VertexResult | None: ...
 
     async def look_ahead(self, steps: Sequence[StepPlace]) -> AbstractContextManager[object]:
-        """Read the steps' last results in one go, for a quick `find` while the context lasts."""
+        """Prefetch the steps' last results, to speed up `find` until the returned context exits."""
         ...
 
     async def find_layer(self, apart: str) -> LocalLayer | None:
@@ -87,7 +88,7 @@ class StepCache(Protocol):
 
 
 class BuildCache:
-    """See StepCache. `documents` is of kind "buildcache". One for the daemon."""
+    """The daemon's single StepCache, stored in `documents` of kind "buildcache"."""
 
     def __init__(self, documents: Documents, images: ImageStore, workers: Workers) -> None:
         self._documents = documents
@@ -149,7 +150,7 @@ class BuildCache:
         """Mark a build's final image as user-owned, so that a cache prune retains it."""
         await self._workers.run(self._keep_result, image)
 
-    # --- its owners: all blocking -----------------------------------------------------------
+    # --- maintenance: all blocking ----------------------------------------------------------
 
     def entries(self) -> dict[str, CachedStep]:
         """Flush pending use counts, and return all entries by key, without their inputs.
@@ -181,6 +182,7 @@ class BuildCache:
             return True
 
     def entry(self, key: str) -> CachedStep | None:
+        """Return the entry, or None if it is missing or in an older version's format."""
         try:
             return _decode(self._documents.get(key))
         except NotFound:
@@ -216,7 +218,7 @@ class BuildCache:
     # --- in a worker ------------------------------------------------------------------------
 
     def _find(self, key: CacheKey, step: StepPlace) -> ImageState | None:
-        """Return a step's cached image, if any, and note the entry's use."""
+        """Return a step's cached image, if any, and record the entry's use."""
         state = self._use_entry(key.digest)
         if state is not None and step.text:
             self._note_places(key, step)
@@ -262,7 +264,7 @@ class BuildCache:
             self._used[digest] = (gotime.now_ns(), count + 1)
 
     def _note_places(self, key: CacheKey, step: StepPlace) -> None:
-        """Note the key that the step's places have now; it is written with the next record."""
+        """Record the current key of the step's locations; it is written at the next flush."""
         for place in step.places():
             name = f"{_AT}{place}"
             if self._get_place(name) != key.digest:
@@ -270,7 +272,7 @@ class BuildCache:
                     self._places[name] = key.digest.encode()
 
     def _get_place(self, name: str) -> str:
-        """Return the key that is stored under a place's name, or ""."""
+        """Return the cache key that a lookup document points to, or ""."""
         with self._lock:
             waiting = self._places.get(name)
         if waiting is not None:
@@ -319,10 +321,10 @@ class BuildCache:
             self._documents.get(name)
         except NotFound:
             self._documents.put(name, b"")
-        self._images.reclaim(image)  # last: its change makes store/image_uses.py read the note
+        self._images.reclaim(image)  # last: its change makes store/image_uses.py read the marker
 
     def _write_uses(self, also: Mapping[str, bytes] | None = None) -> None:
-        """Write the pending uses and places, and the documents `also`, in one transaction."""
+        """Write the pending uses and locations, and the documents `also`, in one transaction."""
         with self._lock, self._counting:
             used, self._used = self._used, {}
             places, self._places = self._places, {}

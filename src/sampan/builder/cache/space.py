@@ -37,11 +37,11 @@ class CacheSpace:
         return await self._cache.look_ahead([self._convert_step(step) for step in steps])
 
     async def find_layer(self, apart: str) -> LocalLayer | None:
-        """Find a cached layer by its layer key `apart`, within this space only."""
+        """Find a cached layer by its layer key, within this namespace only."""
         return await self._cache.find_layer(self._hash_with_space(apart))
 
     async def why(self, key: CacheKey, step: StepPlace) -> tuple[Reason, ...]:
-        """Return the reasons why this space has no cached result for the step."""
+        """Return the reasons why this namespace has no cached result for the step."""
         return await self._cache.why(self._convert_key(key), self._convert_step(step))
 
     async def record(self, made: Sequence[SolvedStep]) -> None:
@@ -63,7 +63,7 @@ class CacheSpace:
         return hashlib.sha256(f"{self._space}\0{digest}".encode()).hexdigest()
 
     def _convert_key(self, key: CacheKey) -> CacheKey:
-        """Hash the key's digests with the space's name, making the key private to it."""
+        """Hash the key's digests with the namespace, which makes the key private."""
         return replace(
             key,
             digest=self._hash_with_space(key.digest),
@@ -71,5 +71,5 @@ class CacheSpace:
         )
 
     def _convert_step(self, step: StepPlace) -> StepPlace:
-        """Prefix the step's build name with the space's name."""
+        """Prefix the step's build name with the namespace."""
         return replace(step, build=f"{self._space}\0{step.build}")

@@ -43,7 +43,7 @@ def expand_or_empty(text: str, variables: Mapping[str, str], escape: str) -> str
 
 
 def is_reference(text: str) -> bool:
-    """Tell whether the text is a valid image reference or image id."""
+    """Return whether the text is a valid image reference or image id."""
     try:
         parse_reference(text)
     except IdentifierAsName:  # the id of a local image

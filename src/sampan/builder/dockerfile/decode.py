@@ -1,6 +1,6 @@
 """Converts nodes to typed instructions, and checks their arguments and flags.
 
-Nothing is expanded and nothing outside the instruction is looked at. `decode` is one table from
+Each instruction is decoded on its own, without variable expansion. `decode` is one table from
 keyword to function; a new instruction is one function and one line.
 """
 
@@ -27,9 +27,9 @@ _SWITCHES = frozenset({"link", "parents", "keep-git-dir", "unpack"})
 
 
 class InstructionFlags:
-    """The `--name=value` words of one instruction, checked against the `known` names.
+    """The `--name=value` words of one instruction, checked against the `allowed` names.
 
-    Raises BadInstruction for unknown, repeated and value-less flags, and unclear switches.
+    Raises BadInstruction for unknown, repeated and value-less flags, and invalid booleans.
     """
 
     def __init__(self, node: ParsedLine, *known: str) -> None:
@@ -65,7 +65,7 @@ class InstructionFlags:
         return tuple(self._values.get(name, ()))
 
     def switch(self, name: str) -> bool | None:
-        """Return a switch's value, or None if it wasn't given."""
+        """Return a boolean flag's value, or None if it wasn't given."""
         return self.text(name) == "true" if self.given(name) else None
 
     def given(self, name: str) -> bool:
@@ -78,6 +78,7 @@ def decode(node: ParsedLine) -> kinds.Instruction:
     if function is None:
         raise BadInstruction(f"unknown instruction: {node.keyword}", node.where)
     if node.keyword not in _WITH_FLAGS:
+        # Raises for any flag.
         InstructionFlags(node)
     return function(node)
 

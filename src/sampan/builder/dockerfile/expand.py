@@ -46,7 +46,7 @@ def expand_words(word: str, variables: Mapping[str, str], escape: str = "\\") ->
 
 
 def expand_body(text: str, variables: Mapping[str, str], escape: str = "\\") -> str:
-    """Expand a here-document: quotes stay, and the escape character is removed everywhere."""
+    """Expand a here-document: quotes remain, and the escape character is removed everywhere."""
     return _Expansion(text, variables, escape, quotes=False).result()[0]
 
 
@@ -71,7 +71,7 @@ class WatchedVariables(dict[str, str]):
         return ""
 
     def find(self, name: str) -> str | None:
-        """Return a variable's value, or note the name as missing and return None."""
+        """Return a variable's value, or record the name as missing and return None."""
         if name not in self:
             self._note(name)
         return self.get(name)

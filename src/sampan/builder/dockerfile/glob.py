@@ -8,9 +8,9 @@ from sampan.lib.globbing import ANY, FOLDERS, STAR, Matcher, match_parts
 
 @lru_cache(maxsize=1024)
 def make_matcher(pattern: str, *, below: bool = False) -> Matcher:
-    """Return a test of whole names against a pattern; with `below`, names under a match pass too.
+    """Return a predicate that matches whole names against a pattern.
 
-    Raises re.error for patterns that can't be read.
+    With `match_children`, paths under a match also pass. Raises re.error for an invalid pattern.
     """
     return match_parts(_parts(pattern), below=below)
 

@@ -2,9 +2,9 @@
 
     # comment            only in column 1
     *.log                * and ? stay within one path element
-    **/tmp               ** is any number of elements, none included
+    **/tmp               ** is zero or more path elements
     sub/                 same as sub; everything below an excluded directory is excluded too
-    !keep.log            takes a path back in; the last line that matches decides
+    !keep.log            includes a path again; the last matching line wins
 
 Patterns match whole relative paths, case-sensitively. Pure.
 """
@@ -26,7 +26,7 @@ class BadIgnorePattern(InvalidArgument):
 class IgnoreRules:
     """Rules of one `.dockerignore`, or the patterns of --exclude.
 
-    Raises BadIgnorePattern for patterns that can't be read.
+    Raises BadIgnorePattern for an invalid pattern.
     """
 
     def __init__(self, text: str = "", *, patterns: Sequence[str] = ()) -> None:

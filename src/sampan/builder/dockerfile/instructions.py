@@ -1,7 +1,7 @@
 """The typed instructions of a Dockerfile. Values are as written: nothing is expanded yet.
 
 Every instruction carries `text` (as written, continuations joined: what progress shows) and its
-source range. `ProgramLine` is what RUN, CMD, ENTRYPOINT and health checks share.
+source range. `ProgramLine` is the command of RUN, CMD, ENTRYPOINT and HEALTHCHECK.
 """
 
 from msgspec import Struct
@@ -36,7 +36,7 @@ class From(Instruction, frozen=True, kw_only=True):
 
 
 class Arg(Instruction, frozen=True, kw_only=True):
-    """`names`: (name, default or None)."""
+    """ARG. `names` has (name, default or None) pairs."""
 
     names: tuple[tuple[str, str | None], ...]
 
@@ -46,14 +46,14 @@ class Env(Instruction, frozen=True, kw_only=True):
 
 
 class Label(Instruction, frozen=True, kw_only=True):
-    """`literal`: from the client's own request, not expanded."""
+    """LABEL. With `literal`, the labels come from the client's request and are not expanded."""
 
     pairs: tuple[tuple[str, str], ...]
     literal: bool = False
 
 
 class RunInstruction(Instruction, frozen=True, kw_only=True):
-    """`network`, `security` and `devices` may ask for more than a build is allowed."""
+    """RUN. `network`, `security` and `devices` may require entitlements."""
 
     command: ProgramLine
     heredocs: tuple[Heredoc, ...] = ()

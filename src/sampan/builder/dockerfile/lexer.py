@@ -2,15 +2,14 @@
 
 Owns the physical rules: the byte order mark, parser directives, comments, continuation lines and
 here-documents. A logical line is one instruction with its continuations joined (no blank is put
-between them), plus the bodies of the here-documents that it opened. Directives stand before
-everything else:
+between them), plus the bodies of the here-documents that it opened. Directives must come first:
 
     # escape=`
     # syntax=docker/dockerfile:1     accepted and ignored: this is the only language
-    # check=skip=all                 which warnings are wanted (see lint.py)
+    # check=skip=all                 selects the lint rules (see lint.py)
 
-Pure; rules and quirks as in specs of the reference parser (comments vanish inside continued
-instructions, blank lines inside them are skipped with a warning).
+Pure; rules and quirks follow the reference parser (inside a continued instruction, comments are
+dropped and blank lines are skipped with a warning).
 """
 
 import re
@@ -25,7 +24,7 @@ _DIRECTIVE = re.compile(r"#\s*([a-zA-Z][a-zA-Z0-9]*)\s*=\s*(.+?)\s*")
 _HEREDOC = re.compile(r"(\d*)<<(-?)([^<\s].*)")
 _TAKES_HEREDOC = re.compile(r"\s*(?:ONBUILD\s+)?(?:RUN|COPY|ADD)\s", re.IGNORECASE)
 MOST_INSTRUCTIONS = 2000  # each stores an image with its full history, so cost is quadratic
-_LINE_LIMIT = 65535  # bytes, as the reference parser's
+_LINE_LIMIT = 65535  # as in the reference parser
 _DIRECTIVES = frozenset({"escape", "syntax", "check"})
 
 
@@ -186,7 +185,7 @@ class _Reader:
 
 
 def split_words(text: str, escape: str) -> list[str]:
-    """Split a text at blanks outside of quotes; quotes and escapes stay as written."""
+    """Split a text at blanks outside of quotes; quotes and escapes are preserved."""
     words: list[str] = []
     word = ""
     quote = ""

@@ -1,6 +1,6 @@
 """The Dockerfile linter, with BuildKit's rule names and messages. Does no I/O.
 
-    lint(file, given, excluded=...) -> Linted(warnings, error)
+    lint(file, build_args, excluded=...) -> LintResult(warnings, is_error)
 
 The rules in this module need only the text. InvalidBaseImagePlatform and UndefinedVar depend on the
 base image, so the build reports them through `make_warning`; `undefined.py` checks UndefinedVar
@@ -57,7 +57,7 @@ _SECRET = re.compile(
 )
 _HARMLESS = re.compile(r"(?i)(?:_|^)(?:public|file|version)(?:_|$)")
 _CONSTANT_PLATFORM = re.compile(r"[^$]+")
-_ANYTHING = "\0"  # a path that only patterns for everything match
+_ANYTHING = "\0"  # only a match-all pattern matches it
 
 
 class LintWarning(Struct, frozen=True):
@@ -81,7 +81,7 @@ class LintFailed(InvalidArgument):
 
 
 def choose_checks(file: Dockerfile, given: Mapping[str, str | None]) -> RuleChoice:
-    """Return the choice of rules in the build argument, or else in the file's directive."""
+    """Return the rule selection in the build argument, or else in the file's directive."""
     return parse_checks(given.get(CHECK_ARGUMENT) or file.directives.get("check", ""))
 
 
@@ -92,10 +92,11 @@ def lint(
     excluded: Excluded | None = None,
     environment_of: EnvironmentOf | None = None,
 ) -> Linted:
-    """Return the warnings of the chosen rules, in the order of the file.
+    """Return the warnings of the selected rules, in file order.
 
-    `given` are the build arguments. `excluded` tests a path against .dockerignore, for
-    CopyIgnoredFile; `environment_of` returns a base image's variables, for UndefinedVar.
+    `excluded` tests a path against .dockerignore, for CopyIgnoredFile. `environment_of` returns a
+    base image's environment variables, for UndefinedVar. Raises BadCheck for an invalid `check`
+    option.
     """
     checks = choose_checks(file, given or {})
     warnings = [*_check_text(file)]

@@ -1,6 +1,6 @@
 """Logical lines to nodes: keyword, flags and arguments in the shape that the keyword calls for.
 
-A node knows nothing about meaning: `decode.py` makes typed instructions of nodes. Shapes:
+Nodes are purely syntactic: `decode.py` converts them to typed instructions. Shapes:
 
     words     blank-separated (FROM EXPOSE), or a JSON list where allowed (COPY ADD VOLUME)
     command   a JSON list, or else the raw text (RUN CMD ENTRYPOINT, SHELL)
@@ -22,7 +22,7 @@ from msgspec import Struct
 from sampan.builder.dockerfile.lexer import Heredoc, LogicalLine, split_words, take_flags
 from sampan.builder.dockerfile.source import DockerfileSyntax, SourceRange
 
-_UNREADABLE = re.compile("[\ud800-\udfff]")  # how bytes that aren't UTF-8 were read
+_UNREADABLE = re.compile("[\ud800-\udfff]")  # invalid UTF-8 is decoded to surrogates
 _COPIES = re.compile(r"(?i)(?:COPY|ADD)\s")
 _RUNS = re.compile(r"(?i)(?:ONBUILD|RUN|SHELL)\s")
 
@@ -71,8 +71,8 @@ def parse_line(line: LogicalLine, escape: str) -> ParsedLine:
 def _repair_unicode(line: LogicalLine) -> str:
     """Return the line with U+FFFD for bytes that aren't UTF-8.
 
-    Raises DockerfileSyntax for such bytes in a command or a path. Here-documents of COPY stay as
-    they are.
+    Raises DockerfileSyntax for such bytes in a command or a path. Here-documents of COPY are not
+    checked.
     """
     names_files = _COPIES.match(line.text) is not None
     told = (

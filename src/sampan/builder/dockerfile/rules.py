@@ -2,9 +2,9 @@
 
     # check=skip=RuleA,RuleB;error=true;experimental=RuleC       skip=all, experimental=all
 
-Experimental rules are asked for by name, and `skip` doesn't affect them. The same comment right
-above an instruction adds to the file's choice. A rule's value is its description, the message of a
-violation (with braces for the facts), and whether it is experimental. Pure.
+Experimental rules are enabled by name, and `skip` doesn't affect them. The same comment right
+above an instruction adds to the file's selection. A rule's value is its description, the message of
+a violation (a format string), and whether it is experimental. Pure.
 """
 
 import re
@@ -16,7 +16,7 @@ from sampan.errors import InvalidArgument
 
 
 class LintRule(Enum):
-    """Experimental rules are silent unless the file's `check` directive asks for them."""
+    """Experimental rules are silent unless the file's `check` directive enables them."""
 
     StageNameCasing = (
         "Stage names should be lowercase",

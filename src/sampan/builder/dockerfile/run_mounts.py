@@ -1,9 +1,9 @@
 """`RUN --mount=type=...,key=value`: parses and checks the fields of one mount.
 
-A mount is read in two steps, because values may hold variables: `read_mount` takes the fields
-apart when the Dockerfile is parsed (and refuses what no value could make right: `from` can't hold
-a variable), `resolve_mount` expands the values and checks them when the stage is lowered. Messages
-are BuildKit's. Pure.
+A mount is read in two steps, because values may hold variables: `read_mount` splits the fields when
+the Dockerfile is parsed (and rejects what is invalid for any values, such as a variable in `from`),
+and `resolve_mount` expands the values and checks them when the stage is lowered. Messages are
+BuildKit's. Pure.
 """
 
 import csv
@@ -26,7 +26,7 @@ class MountKind(StrEnum):
     BIND = "bind"
     CACHE = "cache"
     TMPFS = "tmpfs"
-    SECRET = "secret"  # noqa: S105 - the word of the language
+    SECRET = "secret"  # noqa: S105 - a mount type, not a password
     SSH = "ssh"
 
 
@@ -170,7 +170,7 @@ def _make_mount(values: dict[str, tuple[str, str, str]]) -> RunMount:
 
 
 def _complete(mount: RunMount, given: set[str], readonly: bool | None) -> RunMount:
-    """Check the fields against each other, and return the mount with its defaults."""
+    """Check the fields against each other, and apply the defaults. Raises BadMount."""
     if mount.kind in {MountKind.BIND, MountKind.TMPFS}:
         for name in ("mode", "uid", "gid"):
             if name in given:

@@ -1,7 +1,7 @@
 """Ranges of lines in a Dockerfile, and the two errors that name them.
 
 The wording follows the classic builder: a text that can't be split into instructions is
-"failed to parse Dockerfile: ...", an instruction that makes no sense is "dockerfile parse error on
+"failed to parse Dockerfile: ...", an invalid instruction is "dockerfile parse error on
 line N: ...". Both carry the range, so that a client may underline it.
 """
 
@@ -11,7 +11,7 @@ from sampan.errors import InvalidArgument
 
 
 class SourceRange(Struct, frozen=True):
-    """Physical lines, counted from 1, both ends included."""
+    """Physical lines, numbered from 1, inclusive."""
 
     first_line: int
     last_line: int

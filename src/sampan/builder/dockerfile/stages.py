@@ -62,7 +62,7 @@ class Dockerfile(Struct, frozen=True, eq=False):
         return self.stages[indexes[place - 1]] if place else None
 
     def needed(self, target: int, bases: Sequence[str]) -> tuple[DockerfileStage, ...]:
-        """Return the stages that `target` is made of, in order, itself last.
+        """Return the stages that `target` depends on, in order, followed by `target`.
 
         `bases` are the expanded base names of all stages.
         """
@@ -193,7 +193,7 @@ class StepNumbers:
     """
 
     def __init__(self, file: Dockerfile, bases: Sequence[str]) -> None:
-        self._places: dict[int, str] = {}  # by the instruction's identity: equal ones are two steps
+        self._places: dict[int, str] = {}  # by id(), since instructions may be equal
         for stage in file.stages:
             base = bases[stage.index]
             has_source = base != "scratch" and file.find_earlier(base, stage.index) is None

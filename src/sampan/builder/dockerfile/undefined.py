@@ -39,7 +39,7 @@ class _Scope(Struct):
 def find_by_values(
     file: Dockerfile, environment_of: EnvironmentOf, given: Arguments, defaults: Arguments
 ) -> Iterator[Found]:
-    """Yield rule, place and message facts of each violation.
+    """Yield the rule, source range and message arguments of each violation.
 
     `given` are the client's build arguments, `defaults` the values of the global ARGs.
     """
@@ -84,7 +84,7 @@ def _check_stage(
 
 
 def _read(step: kinds.Instruction, scope: _Scope, variables: WatchedVariables, escape: str) -> None:
-    """Expand an instruction's words and heredocs, so `variables` notes missing names."""
+    """Expand an instruction's words and heredocs, so `variables` records missing names."""
     for word in _list_words(step):
         expand(word, variables, escape)
     for body in _list_bodies(step):

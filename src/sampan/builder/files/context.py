@@ -4,7 +4,8 @@ The archive is never extracted on the host. Member names are index keys, content
 in an anonymous file, and symlinks are resolved only within the index. Each file's SHA-256 is
 computed during spooling, so COPY does not have to read it again to hash it.
 
-A context that isn't a tar but one Dockerfile (`remote` may bring one) is `make_single_file`.
+A context that isn't a tar but one Dockerfile (a `remote` URL may return one) comes from
+`make_single_file`.
 """
 
 import hashlib
@@ -55,9 +56,9 @@ class SpooledFile(msgspec.Struct, frozen=True):
 
 
 class ContextTree:
-    """See trees.FileTree. Leaving its context frees the spool, if that is `owned`.
+    """The FileTree of a build context. Exiting the `with` block closes the spool, if `owned`.
 
-    Trees from `without` share the spool. `known` remembers hashes and filtered trees.
+    Trees from `without` share the spool. `memo` caches hashes and filtered trees.
     """
 
     def __init__(
@@ -68,7 +69,7 @@ class ContextTree:
         *,
         owned: bool = True,
     ) -> None:
-        self.known: dict[Hashable, Any] = {}  # Any: whoever adds something knows what it is
+        self.known: dict[Hashable, Any] = {}  # the value type depends on the key
         self._spool = spool
         self._owned = owned
         self._blobs = blobs
@@ -209,7 +210,7 @@ class _Spooling:
             os.close(self._descriptor)
 
     def add(self, pieces: Iterable[bytes | memoryview]) -> SpooledFile:
-        """Append one file's content, and hash it on the way."""
+        """Append one file's content, and return its offset and SHA-256."""
         offset = self.size_bytes
         digest = hashlib.sha256()
         for piece in pieces:
@@ -230,7 +231,7 @@ class _Spooling:
 def _index(
     reader: TarReader, spool: _Spooling, scratch: Path
 ) -> tuple[dict[str, TarEntry], dict[str, SpooledFile]]:
-    """Spool the files of a tar; return its entries and the places of their contents, by path."""
+    """Spool the files of a tar; return its entries and their spool locations, by path."""
     entries: dict[str, TarEntry] = {}
     blobs: dict[str, SpooledFile] = {}
     for entry in reader:
@@ -257,7 +258,8 @@ def _spool_file(reader: TarReader, entry: TarEntry, spool: _Spooling, scratch: P
     """Append a tar member's content to the spool; return its offset and SHA-256."""
     if entry.sparse is None:
         return spool.add(iter(reader.read, b""))
-    # Rare: laid out in a file of its own first, because its holes have no data in the tar.
+    # A sparse file is expanded into a temporary file first, because its holes have no data in the
+    # tar.
     with tempfile.TemporaryFile(dir=scratch) as whole:
         reader.copy_to(whole.fileno())
         whole.seek(0)

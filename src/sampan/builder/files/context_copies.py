@@ -1,7 +1,7 @@
 """Cached copies of client directories, so that a rebuild transfers only changed files.
 
-    <root>/<key>/files     contents of files, one after the other, with holes where old ones lay
-    <root>/<key>/index     what the client said of each file, and where its content lies
+    <root>/<key>/files     concatenated file contents, with holes where old files were
+    <root>/<key>/index     each file's announced metadata, and the offset of its content
 
 A client announces each file with its `stat` metadata (size, times, mode). If the metadata is
 unchanged, the content is not requested. A build may select only part of the directory; the latest
@@ -116,8 +116,9 @@ Selections = dict[str, list[bytes]]  # announcements, in order
 
 
 class ContextCopy(Collaborator, kw_only=True):
-    """The copy of one directory: `files` by their announcements, and `end`, where new contents go.
-    Close it when nothing reads from it any more.
+    """The cached copy of one directory. Close it when nothing reads from it any more.
+
+    `files` is keyed by announcement. `spool_end` is the offset for new content.
     """
 
     store: "ContextCopies"
@@ -132,12 +133,12 @@ class ContextCopy(Collaborator, kw_only=True):
     expiry: asyncio.TimerHandle | None = None
 
     def place(self, size_bytes: int) -> int:
-        """Reserve room for a file's content, and return its offset."""
+        """Reserve space for a file's content, and return its offset."""
         offset, self.end = self.end, self.end + size_bytes
         return offset
 
     async def keep(self, selection: str, copied_files: Mapping[bytes, CopiedFile | None]) -> None:
-        """Store the files that a build has fetched; those that are None aren't kept."""
+        """Store the files that a build has fetched, skipping those that are None."""
         await self.store.keep(self, selection, copied_files)
 
     def close(self) -> None:
@@ -197,7 +198,7 @@ class ContextCopies:
         made: list[ContextCopy] = []
         try:
             await self._workers.run(lambda: made.append(self._load(self._root / key, title)))
-        except asyncio.CancelledError:  # of a build that ends at once
+        except asyncio.CancelledError:  # the worker may have opened the copy already
             for copy in made:
                 os.close(copy.descriptor)
             raise
@@ -212,7 +213,7 @@ class ContextCopies:
             copy.expiry = loop.call_later(_IN_MEMORY_S, self._drop, copy)
 
     def _drop(self, copy: ContextCopy) -> None:
-        """Close an open copy and forget it; its files stay on disk."""
+        """Close an open copy and drop it from memory; its files remain on disk."""
         del self._open[copy.folder.name]
         os.close(copy.descriptor)
 
@@ -237,7 +238,7 @@ class ContextCopies:
         return await self._workers.run(self._list, in_use)
 
     async def remove(self, keys: Sequence[str]) -> int:
-        """Remove those of the copies that no build uses, and return their number."""
+        """Remove the copies, skipping those in use, and return the number removed."""
         async with self._opening:
             used = {key for key, copy in self._open.items() if copy.users}
             free = [key for key in keys if key not in used and _KEY.fullmatch(key)]

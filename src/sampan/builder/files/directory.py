@@ -17,7 +17,7 @@ _COPIED_XATTRS = ("security.capability", "user.")
 
 
 class DirectoryTree:
-    """See trees.FileTree. Sockets are left out."""
+    """A FileTree that reads a directory and skips sockets."""
 
     def __init__(self, root: Path) -> None:
         self.root = root

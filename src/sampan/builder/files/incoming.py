@@ -1,14 +1,14 @@
-"""A build context that arrives file by file: names first, then contents, in any order and mixed.
+"""A build context that arrives file by file: names first, then contents, interleaved in any order.
 
-    index = arrivals.announce(entry)     # for regular files; None when no content is expected
-    arrivals.data(index, chunk) ...; arrivals.end(index)
-    tree = arrivals.tree()
+    index = incoming.announce(entry)     # for regular files; None when no content is expected
+    incoming.write(index, chunk) ...; incoming.finish_file(index)
+    tree = incoming.build_tree()
 
 Like a tar context (context.py), it consists of an index and a spool. Each file reserves its
 announced size in the spool; a file that turns out larger is moved to the end.
 
-With a cached copy (context_copies.py), that copy's spool is used and `recall` reuses files with
-unchanged metadata.
+With a cached copy (context_copies.py), that copy's spool is used and `reuse_cached` reuses files
+with unchanged metadata.
 """
 
 import hashlib
@@ -26,7 +26,7 @@ from sampan.lib.tar.reader import TarEntry, TarKind
 from sampan.store.trees.members import strict_parts
 
 _DEPTH_LIMIT = 255
-_GROWTH_LIMIT_BYTES = 64 << 20  # a file that grows while it is sent may grow by this
+_GROWTH_LIMIT_BYTES = 64 << 20  # of a file that grows during the transfer
 
 
 class UnknownFile(InvalidArgument):
@@ -47,7 +47,7 @@ class _Incoming(Struct):
 
 
 class IncomingContext:
-    """Collects the files of one transfer. Close it, unless `tree` has taken the spool over."""
+    """Collects the files of one transfer. Close it, unless `build_tree` took over the spool."""
 
     def __init__(self, scratch: Path, copy: ContextCopy | None = None) -> None:
         self._copy = copy
@@ -68,7 +68,7 @@ class IncomingContext:
             os.close(self._spool)
 
     def recall(self, said: bytes) -> bool:
-        """Reuse the cached file whose announced metadata is `said`; return whether it exists."""
+        """Reuse the cached file with this announced metadata; return whether it exists."""
         known = self._known.get(said)
         if known is None:
             return False
@@ -151,7 +151,7 @@ class IncomingContext:
         return ContextTree(self._spool, self._entries, self._blobs, owned=self._copy is None)
 
     def _place(self, size_bytes: int) -> int:
-        """Reserve room in the spool, which builds of one directory may share; return its offset."""
+        """Reserve space in the spool, which may be shared between builds; return its offset."""
         if self._copy is not None:
             return self._copy.place(size_bytes)
         offset, self._end = self._end, self._end + size_bytes

@@ -9,7 +9,7 @@ from collections.abc import Callable
 
 from sampan.errors import InvalidArgument
 
-ModeChange = Callable[[int, bool], int]  # (mode, is it a directory) -> mode
+ModeChange = Callable[[int, bool], int]  # (mode, is_directory) -> mode
 
 _OCTAL = re.compile(r"[0-7]{1,5}")
 _CLAUSE = re.compile(r"([ugoa]*)((?:[-+=][rwxXstugo]*)+)")

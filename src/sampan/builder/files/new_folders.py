@@ -3,9 +3,9 @@
 A new directory has no content from lower layers. Its files can therefore bypass the overlay mount,
 which takes 50% longer per file, and do not have to be read again for the layer's archive:
 
-    place(root, selected, placement, later)   makes the folder, and leaves it empty
-    work.commit(later)                        unmounts; whoever writes the archive comes to the
-                                              directory and has it filled (`NewFolders.fill`)
+    copy_selected(root, selected, rules, deferred)   creates the directory, and leaves it empty
+    work.commit(deferred)                            unmounts; the archive writer fills the
+                                                     directory on reaching it (`NewFolders.fill`)
 
 The archive is identical to one made by walking the finished directory. Regular files and
 directories are archived from known metadata; other entries are read back. Directories and small
@@ -29,14 +29,14 @@ from sampan.store.trees.extractor import BadEntry, Extractor
 
 _NO_DATA = TarReader(io.BytesIO())
 _WHITEOUT = (0, 0)
-_ENTRY_BYTES = 16 << 10  # a new file takes the disk about as long as this much data
+_ENTRY_BYTES = 16 << 10  # creating a file costs about as much as writing this
 _SMALL_BYTES = 32 << 10
 _BATCH_ENTRIES = 64
 _ROOT_FLAGS = os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC
 
 Change = Callable[
     [TarEntry, str], TarEntry
-]  # an entry with its place, and the attributes it is to have
+]  # (entry, target path) -> the entry to write
 
 
 class CopyFailed(InvalidArgument):
@@ -53,11 +53,11 @@ class NewFolder(Struct, frozen=True):
 
 
 class NewFolders:
-    """The unfilled folders of one copy. `firsts` has the first path of each hard-linked file."""
+    """The deferred directories of one copy, and the first path of each hard-linked file."""
 
     def __init__(self) -> None:
         self.firsts: dict[Hashable, str] = {}
-        self._archived: set[str] = set()  # of the firsts, those that the archive has already
+        self._archived: set[str] = set()  # first paths that are already in the archive
         self._waiting: dict[str, NewFolder] = {}
 
     def add(self, path: str, folder: NewFolder) -> None:
@@ -184,6 +184,6 @@ class _Archiving(TarReader):
 
     def read(self, size: int = CHUNK) -> memoryview:
         """Return the file's next chunk, after also writing the chunk to the disk."""
-        piece = memoryview(next(self._data, b""))  # CHUNK at most, as is asked for
+        piece = memoryview(next(self._data, b""))  # at most CHUNK bytes, the requested size
         write_all(self._descriptor, piece)
         return piece

@@ -1,10 +1,10 @@
-"""Puts selected files into a root file system, with COPY's rules about what the destination is.
+"""Copy selected files into a root file system, following COPY's rules for the destination.
 
-- a directory source: its contents go into the destination, which becomes a directory
-- a file: below the destination if that ends in "/" or is a directory, else it is the destination,
-  unless there are more sources
-- ADD: a local archive (told by content) is unpacked into the destination
-- parents that are missing are made, mode 0755, owned like the files (the classic builder's way)
+- A directory's contents are copied into the destination, which becomes a directory.
+- A file is copied into the destination if that ends in "/" or is a directory. Otherwise it
+  becomes the destination, which is an error if there are several sources.
+- ADD unpacks a local archive, which is detected by its content, into the destination.
+- Missing parents are created with mode 0755 and the files' owner, as in the classic builder.
 
 Symlinks in the destination path, including the last component, are resolved within the root. A
 symlink inside the destination is replaced by a copied file of the same name. Names in --chown are
@@ -80,7 +80,7 @@ def place(
     placement: CopyRules,
     later: NewFolders | None = None,
 ) -> None:
-    """Copy the selected entries into `root`; the filling of new directories may be left to `later`.
+    """Copy the selected entries into `root`; new directories may be added to `deferred` unfilled.
 
     Raises CopyFailed, ManySources, and InvalidArgument for bad archives and owners.
     """

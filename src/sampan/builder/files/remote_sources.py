@@ -33,7 +33,7 @@ class BadChecksum(InvalidArgument):
 
 
 class Downloaded(Struct, frozen=True):
-    """`name` is the last element of the URL's path, `path` a file that may be moved away."""
+    """A downloaded file. `name` is the last element of the URL's path; `path` may be moved."""
 
     path: Path
     name: str
@@ -47,7 +47,7 @@ class Downloader(Protocol):
     async def download(self, url: str) -> Downloaded: ...
 
     async def clone(self, url: GitUrl, *, keep_git_dir: bool, checksum: str) -> Path:
-        """Check out the repository that `url` means, and return its directory."""
+        """Check out the repository at `url`, and return its directory."""
         ...
 
 

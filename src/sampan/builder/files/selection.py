@@ -1,8 +1,8 @@
 """Selects the entries that COPY and ADD take, and hashes them.
 
-A source is a path or a pattern (Go's filepath.Match, one element at a time). A directory stands
-for its contents. Links in a source's own path are followed inside the tree; links met inside a
-directory are copied as links.
+A source is a path or a pattern (Go's filepath.Match, one element at a time). A directory selects
+its contents. Symlinks in a source's own path are followed inside the tree; symlinks inside a
+selected directory are copied as symlinks.
 
 The hash covers name, mode, owner, size, kind, link target, device and xattrs of every entry and
 the content of files; times don't count. One file is `file:HASH`, one directory `dir:HASH`, more
@@ -29,7 +29,7 @@ _MAGIC = re.compile(r"[*?\[\\]")
 
 
 class SourceMissing(InvalidArgument):
-    """`from_context` tells whether .dockerignore may be the reason."""
+    """A COPY source doesn't exist. With `from_context`, .dockerignore may be the reason."""
 
     def __init__(self, keyword: str, path: str, *, from_context: bool) -> None:
         where = "file not found in build context or excluded by .dockerignore: "
@@ -62,12 +62,12 @@ class Selected(Struct, frozen=True):
 
     @property
     def is_filtered(self) -> bool:
-        """Tell whether include or exclude patterns apply to this source."""
+        """Whether include or exclude patterns apply to this source."""
         return self.excluded is not None or self.included is not None
 
     @property
     def merges(self) -> bool:
-        """Return whether the source's entries are merged into a destination directory."""
+        """Whether the source's entries are merged into a destination directory."""
         return self.is_directory or bool(self.above)
 
     def entries(self, closed: Container[str] = ()) -> Iterator[tuple[str, TarEntry]]:
@@ -78,7 +78,7 @@ class Selected(Struct, frozen=True):
         if self.included is None:
             yield from self._list_entries(closed)
             return
-        waiting: list[tuple[str, TarEntry]] = []  # folders in which nothing was found yet
+        waiting: list[tuple[str, TarEntry]] = []  # directories without a match so far
         for path, entry in self._list_entries():
             while waiting and not path.startswith(f"{waiting[-1][0]}/"):
                 waiting.pop()

@@ -31,7 +31,7 @@ class FileTree(Protocol):
         ...
 
     def data(self, entry: TarEntry) -> Iterator[bytes | memoryview]:
-        """Yield a regular file's content in pieces."""
+        """Yield a regular file's content in chunks."""
         ...
 
     def inode(self, entry: TarEntry) -> Hashable | None:
@@ -105,7 +105,7 @@ def _list_children(tree: FileTree, path: str) -> list[str]:
 
 
 class PieceReader:
-    """A file's pieces as a stream with `read`."""
+    """Adapts an iterator of chunks to a stream with `read`."""
 
     def __init__(self, pieces: Iterator[bytes | memoryview]) -> None:
         self._pieces = pieces

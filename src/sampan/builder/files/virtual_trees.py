@@ -19,7 +19,7 @@ _ROOT = TarEntry(name="", kind=TarKind.DIRECTORY, mode=0o755)
 
 
 class JoinedTree:
-    """See trees.FileTree."""
+    """A FileTree that has each of the given trees in a subdirectory of that name."""
 
     def __init__(self, trees: Mapping[str, FileTree]) -> None:
         self._trees = trees

@@ -1,1 +1,1 @@
-"""LLB definitions, as the same vertices that a Dockerfile becomes."""
+"""Lower LLB definitions to the same vertices as a Dockerfile."""

@@ -1,4 +1,4 @@
-"""The actions of one file operation, as vertices: one for each state that others ask for.
+"""The actions of one file operation, as vertices: one for each state that is referenced.
 
     input            the state that an action changes      -1: the empty one
     secondaryInput   the state that a copy reads
@@ -42,7 +42,7 @@ class ActionLowering(Collaborator):
         }
 
     def _lower_action(self, place: int) -> Vertex:
-        """Return the vertex of the state that the action at `place` leaves."""
+        """Return the vertex of the state after the action at `index`."""
         if place in self._made:
             return self._made[place]
         row = self._list_chain(place)
@@ -58,7 +58,7 @@ class ActionLowering(Collaborator):
         return vertex
 
     def _list_chain(self, place: int) -> list[FileAction]:
-        """Return an action with the earlier ones that it continues, in order."""
+        """Return an action with the earlier actions that it builds on, in order."""
         row = [self.actions[place]]
         while row[0].input >= len(self.inputs):
             before = row[0].input - len(self.inputs)

@@ -30,7 +30,7 @@ class TreeDifference:
         self._layer = None if layer is None else os.fspath(layer)
         self._changes: dict[str, os.stat_result | None] = {}
         self._folders: list[str] = []
-        self.is_whole_layer = layer is not None  # after `find`: all of the layer counts
+        self.is_whole_layer = layer is not None  # after `compare`: the layer is exactly the diff
 
     def find(self) -> None:
         """Compare the trees, and remember the changes for `write`."""
@@ -91,7 +91,7 @@ class TreeDifference:
         ) and _read_xattrs(self._lower + path) == _read_xattrs(self._upper + path)
 
     def _is_same(self, path: str, was: os.stat_result, now: os.stat_result) -> bool:
-        """Tell whether a file has the same metadata and content in both trees."""
+        """Return whether a file has the same metadata and content in both trees."""
         if not self._has_same_attributes(path, was, now) or was.st_rdev != now.st_rdev:
             return False
         old = self._lower + path
@@ -147,7 +147,7 @@ def _list(path: str) -> list[str]:
 
 
 def _has_same_time(was_ns: int, now_ns: int) -> bool:
-    """Return whether two times agree; whole seconds count if one may come from an archive."""
+    """Return whether two times match; only seconds count if one may come from an archive."""
     if was_ns % NANOS and now_ns % NANOS:
         return was_ns == now_ns
     return was_ns // NANOS == now_ns // NANOS

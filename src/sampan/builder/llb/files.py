@@ -48,7 +48,7 @@ class MissingFolder(InvalidArgument):
 
 
 class PlannedAction(Struct, frozen=True):
-    """`source` is the number of the vertex input that a copy reads, 0 for none."""
+    """A file action; `source` is the index of the vertex input that a copy reads, 0 for none."""
 
     wanted: FileAction
     source: int = 0
@@ -138,7 +138,7 @@ def _apply_action(root: Path, action: FileAction, tree: FileTree | None) -> None
 
 def _make_file(root: Path, making: FileMaking) -> None:
     target = resolve_beneath(root, making.path)
-    if target.exists() and not target.is_file():  # of the image: a device, or a pipe
+    if target.exists() and not target.is_file():  # the image may have a device or pipe there
         raise InvalidArgument(f"mkfile {making.path}: exists and is not a regular file")
     if not target.parent.is_dir():
         raise MissingFolder("open", making.path)
@@ -164,7 +164,7 @@ def _make_directory(root: Path, folder: DirectoryMaking) -> None:
 
 
 def _copy(root: Path, copy: CopyAction, tree: FileTree) -> None:
-    """Carry out an LLB copy action, from `tree` into the file system at `root`."""
+    """Apply an LLB copy action, from `tree` into the file system at `root`."""
     chosen = _select(tree, copy)
     target = resolve_beneath(root, copy.dest)
     destination = copy.dest or "/"

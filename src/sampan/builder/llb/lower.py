@@ -47,7 +47,7 @@ from sampan.wire.buildkit.llb import CopyAction, DiffInput, DiffOp, FileAction, 
 from sampan.wire.buildkit.protobuf import decode, unpack_integers
 
 _IMAGE = "docker-image://"
-RESULT = "build-result.invalid/image@"  # before the id of an image that is another build's result
+RESULT = "build-result.invalid/image@"  # followed by the image id of another build's result
 _LIMIT = 10_000
 _NAME = "llb.customname"
 _WHOLE = FileAction(copy=CopyAction(src="/", dest="/", mode=-1, dirCopyContents=True))
@@ -110,7 +110,8 @@ class LlbLowering(Collaborator, kw_only=True):
             raise BadDefinition("an input that its operation doesn't have") from None
 
     def as_image(self, state: ImageState) -> ImageState:
-        """Return the state, or for an empty one an image without layers, which can be exported.
+        """Return the state; for the empty state, store an exportable image without layers.
+
         Blocks.
         """
         if state.image is not None:
@@ -223,7 +224,7 @@ class LlbLowering(Collaborator, kw_only=True):
         return Vertex(op, tuple(inputs), label, use_cache=use_cache)
 
     def _make_scratch(self) -> Vertex:
-        """Create a vertex for the empty state, as of FROM scratch."""
+        """Create a vertex for the empty state, as for FROM scratch."""
         return Vertex(KnownState(), shows_result=False)
 
     def _make_label(self, text: str, told: OpDescription) -> StepStarted:
@@ -241,7 +242,7 @@ class LlbLowering(Collaborator, kw_only=True):
 
 
 class PassOn(Uncached, Struct, frozen=True):
-    """See graph.Operation. Returns one of its inputs, once all of them are solved."""
+    """An Operation that returns its input at index `place`, once all inputs are solved."""
 
     place: int
 
@@ -258,7 +259,7 @@ def _describe_op(definition: Definition, digest: str) -> OpDescription:
 
 
 def _list_inputs(op: LlbOp, known: dict[str, Outputs]) -> list[Vertex]:
-    """Look an operation's input vertices up in the `known` outputs, by digest."""
+    """Look up an operation's input vertices by digest. Raises BadDefinition."""
     try:
         return [known[step_input.digest][step_input.index] for step_input in op.inputs]
     except KeyError:

@@ -1,12 +1,12 @@
 """LLB exec operations: a root, additional mounts, and a result for each requested output.
 
     mount            what it becomes
-    bind             files of an input; with an output, what the program leaves there is a result
-    cache            as `RUN --mount=type=cache`; its content is no result
-    tmpfs            at /dev/shm: how large shared memory is
-    secret, ssh      lent by the client
+    bind             files of an input; with an output, the content after the run is a result
+    cache            as `RUN --mount=type=cache`; its content is not a result
+    tmpfs            at /dev/shm, it sets the shared memory size
+    secret, ssh      provided by the client
 
-A program runs once, whichever of its results is asked for first. Each result is cached under its
+A program runs once, whichever of its results is requested first. Each result is cached under its
 own key.
 """
 
@@ -65,7 +65,7 @@ class SharedRun(Collaborator):
 
 
 class ProgramResult(Collaborator):
-    """See graph.Operation. `number` is ROOT, or that of a mount's output."""
+    """An Operation for one output of a shared run; `number` is ROOT or a mount's output."""
 
     shared: SharedRun
     number: int
@@ -139,7 +139,7 @@ def plan_program(wanted: ExecOp, parts: StepTools, kept: frozenset[int]) -> Prog
 def plan_settings(
     meta: ExecMeta, *, readonly: bool, insecure: bool
 ) -> tuple[OwnSettings | None, dict[str, object]]:
-    """Return the step's own settings, and those of them that belong in its cache key."""
+    """Return the step's overrides, or None, and the subset that belongs in its cache key."""
     hosts = tuple(f"{host.Host}:{host.IP}" for host in meta.extraHosts)
     own = OwnSettings(
         extra_hosts=hosts,
@@ -183,12 +183,12 @@ def name_network(number: int) -> str:
 
 
 def resolve_target(mount: ExecMount, cwd: str = "/") -> str:
-    """Return the mount's destination as a normalised absolute path, seen from `cwd`."""
+    """Return the mount's destination as a normalised absolute path, relative to `cwd`."""
     return posixpath.normpath(posixpath.join("/", cwd, mount.dest)).replace("//", "/")
 
 
 def plan_mount(mount: ExecMount, cwd: str, kept: frozenset[int]) -> PlannedMount:
-    """Convert a mount; its inputs count from 1, behind the program's root. Raises BadDefinition."""
+    """Convert a mount; inputs are numbered from 1, after the root. Raises BadDefinition."""
     source = mount.input + 1 if mount.input >= 0 else 0
     target = resolve_target(mount, cwd)
     selector = mount.selector

@@ -1,9 +1,9 @@
 """LLB merge and diff operations, which reuse existing layers where the result is the same.
 
-    merge(a, b, c)       the layers of a, then those of b, then those of c: what one of them removes
-                         is gone from those before it
-    diff(lower, upper)   what makes `upper` of `lower`: the layers that `upper` has on top of it, or
-                         one that is made by comparing both
+    merge(a, b, c)       the layers of a, then b, then c; a deletion in one of them also applies
+                         to the earlier ones
+    diff(lower, upper)   the changes from `lower` to `upper`: the layers that `upper` has on top
+                         of `lower`, or else one layer computed by comparing both
 
 A layer with an opaque directory is rebuilt, because on another base it would hide files that its
 step never saw. For a diff, a layer is also rebuilt if it contains files rewritten without changes.
@@ -45,9 +45,10 @@ class LayerStacker(Collaborator):
     async def apart(
         self, layers: Sequence[OwnedLayer], first: int, *, compares: bool
     ) -> list[OwnedLayer]:
-        """Return the layers from `first` on, remade where needed so that they fit on other bases.
+        """Return the layers from index `start`, rebuilt where needed to be valid on other bases.
 
-        With `compares`, unchanged files are left out.
+        With `skip_unchanged`, unchanged files are omitted. A rebuilt layer that is empty is
+        dropped.
         """
         chain = chain_ids([layer.diff_id for layer in layers])
         differences = []
@@ -67,7 +68,7 @@ class LayerStacker(Collaborator):
         """Return a layer with the differences between two file systems, or None if there are none.
 
         `layer` is the upper one's only additional layer, if it has just one; it is reused if it
-        fits.
+        equals the difference.
         """
         async with (
             self.parts.workspaces.readable_chain(below) as was,
@@ -90,7 +91,7 @@ class LayerStacker(Collaborator):
 
 
 class LlbMergeOp(LayerStacker):
-    """See graph.Operation. Its inputs are states, the lowest first."""
+    """The merge Operation. Its inputs are states, the lowest first."""
 
     async def key(self, inputs: Sequence[VertexResult]) -> CacheKey | None:
         """Compute the cache key from the identities of the merged states."""
@@ -107,7 +108,7 @@ class LlbMergeOp(LayerStacker):
 
 
 class LlbDiffOp(LayerStacker):
-    """See graph.Operation. Its inputs are the lower and the upper state."""
+    """The diff Operation. Its inputs are the lower and the upper state."""
 
     async def key(self, inputs: Sequence[VertexResult]) -> CacheKey | None:
         """Compute the cache key from the identities of the lower and the upper state."""

@@ -54,7 +54,7 @@ def lower_label(lowering: Lowering, instruction: kinds.Label) -> None:
 
 def lower_maintainer(lowering: Lowering, instruction: kinds.Maintainer) -> None:
     """Add a MAINTAINER step to the stage, setting the image's author."""
-    lowering.author = instruction.author  # as written: nothing is expanded, quotes stay
+    lowering.author = instruction.author  # as written: not expanded or unquoted
     lowering.nop(f"MAINTAINER {lowering.author}")
 
 

@@ -26,7 +26,7 @@ _SCRIPTS = "/dev/pipes"  # the same path as in BuildKit
 
 
 def lower_run(lowering: Lowering, instruction: kinds.RunInstruction, source_of: SourceOf) -> None:
-    """Add a RUN step to the stage; `source_of` resolves the sources of its mounts."""
+    """Add a RUN step to the stage; `resolve_source` finds the sources of its mounts."""
     insecure = _check_allowed(lowering, instruction)
     mounts, sources = _plan_mounts(lowering, instruction, source_of)
     argv = _make_argv(lowering, instruction)

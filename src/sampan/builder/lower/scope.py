@@ -83,7 +83,7 @@ class StageScope(Struct):
             self.values[name] = value
 
     def for_child(self) -> "StageScope":
-        """Return a copy for a stage that begins where this one ended."""
+        """Return a copy for a stage that is based on this one."""
         return StageScope(self.globals, dict(self.values), set(self.declared))
 
     def proxies(self) -> dict[str, str]:

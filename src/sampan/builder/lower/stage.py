@@ -1,7 +1,7 @@
 """The state in which a stage's instructions are turned into vertices.
 
-`Lowering` is the one mutable thing: each instruction reads the configuration before it and leaves
-the one after it. Nothing here touches files: a whole stage is lowered before its first step runs.
+`Lowering` holds all mutable state: each instruction reads the current image config and updates it.
+Nothing here touches files: a whole stage is lowered before its first step runs.
 """
 
 import posixpath
@@ -18,7 +18,7 @@ from sampan.builder.ops.tools import StepTools
 from sampan.builder.progress import StepStarted
 from sampan.oci.image_config import ImageRunConfig, ImageSpec
 
-# By the name of a stage, a named context or an image; "" is the build context.
+# Returns the vertex of a stage, named context or image by name; "" is the build context.
 SourceOf = Callable[[str], Vertex]
 
 HOSTNAME_ARGUMENT = "BUILDKIT_SANDBOX_HOSTNAME"
@@ -35,7 +35,7 @@ class Lowering:
         variables = parse_environment(spec.config)
         variables.setdefault("PATH", DEFAULT_PATH)
         self.config = spec.config
-        self.change(Env=format_environment(variables), OnBuild=None)  # its triggers run now
+        self.change(Env=format_environment(variables), OnBuild=None)  # the base's triggers run now
         self.author = spec.author
         self.scope = scope
         self.parts = parts
@@ -56,7 +56,7 @@ class Lowering:
         return parse_environment(self.config) | self.scope.values
 
     def expand(self, word: str) -> str:
-        """Substitute the stage's variables in a word, and note the undefined names."""
+        """Substitute the stage's variables in a word, and record the undefined names."""
         return expand(word, self._watch_variables(), self.escape)
 
     def expand_words(self, word: str) -> list[str]:
@@ -64,7 +64,7 @@ class Lowering:
         return expand_words(word, self.variables(), self.escape)
 
     def expand_body(self, text: str) -> str:
-        """Substitute the stage's variables in a heredoc's body, and note undefined names."""
+        """Substitute the stage's variables in a heredoc's body, and record undefined names."""
         return expand_body(text, self._watch_variables(), self.escape)
 
     def take_undefined(self) -> list[tuple[str, str]]:
@@ -73,10 +73,10 @@ class Lowering:
         return sorted(undefined.items())
 
     def _watch_variables(self) -> dict[str, str]:
-        """Return the stage's variables in a dict that notes lookups of undefined names."""
+        """Return the stage's variables in a dict that records lookups of undefined names."""
         return WatchedVariables(self.variables(), self._undefined, self.scope.declared)
 
-    # --- what they leave --------------------------------------------------------------------
+    # --- what instructions write ------------------------------------------------------------
 
     def change(self, **fields: object) -> None:
         """Set fields of the configuration."""

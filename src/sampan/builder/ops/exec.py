@@ -50,16 +50,16 @@ class Program(Struct, frozen=True, kw_only=True):
     network_mode: str
     hostname: str = ""
     keyed_hostname: str = ""  # an explicitly requested hostname
-    network: str = ""  # of this step alone: "none" or "host"
+    network: str = ""  # per-step override: "none" or "host"
     mounts: tuple[PlannedMount, ...] = ()
     script: str = ""
     own: OwnSettings | None = None
     keyed_own: Mapping[str, object] = field(default_factory=dict)  # the part of `own` in the key
-    exit_codes: frozenset[int] = frozenset({0})  # that count as success
+    exit_codes: frozenset[int] = frozenset({0})  # codes that count as success
 
 
 class FailedStep(Struct, frozen=True):
-    """The unmounted snapshots that a failed program left: `root` lies over the first of `inputs`.
+    """The unmounted snapshots that a failed program left: `root` is on top of `inputs[0]`.
 
     By the index of the mount, `files` hold its part of the build context, each below /files, and
     `written` the mounts that it could change, with their states.
@@ -73,7 +73,10 @@ class FailedStep(Struct, frozen=True):
 
 
 class RunFailed(Internal):
-    """`code` becomes the exit code of the client. `left`: see Workspaces.keep."""
+    """A RUN step failed; `code` becomes the client's exit code.
+
+    `failed_step` has the snapshots that are retained for debugging, if any (see Workspaces).
+    """
 
     def __init__(self, argv: Sequence[str], code: int, left: FailedStep | None = None) -> None:
         super().__init__(f"The command '{' '.join(argv)}' returned a non-zero code: {code}")
@@ -222,7 +225,7 @@ class RunOp(Collaborator):
 
 
 def _hash_source(tree: FileTree, path: str, files: dict[str, str]) -> str:
-    """Return the hash of the files that a mount shows."""
+    """Return the hash of the files that a mount exposes."""
     source, _ = find_source(tree, path)
     entry = tree.find(source)
     assert entry is not None

@@ -1,9 +1,9 @@
-"""COPY and ADD: files of the context, of another state, of here-documents or downloads.
+"""COPY and ADD: files from the context, another state, here-documents or downloads.
 
-Selection and content hash come first (they are the key), then the files are placed in a workspace.
-Equal files on equal layers make an equal layer, whatever the configuration is: it is made once for
-several platforms, and isn't made again when only an ENV before it has changed.
-An input beside the state to build on is either the context or the state named by --from.
+The sources are selected and hashed first, for the cache key, and then copied into a workspace. The
+same files on the same lower layers give the same layer, regardless of the image config. That layer
+is therefore built once for several platforms, and is reused if only an earlier ENV changed. The
+first input is the parent state, and the second is the context or the state named by --from.
 """
 
 from collections.abc import Sequence
@@ -70,7 +70,7 @@ class CopyOp:
         text = f"#(nop) {transfer.note}{hashed} in {transfer.destination} "
         shell = self._record.command
         keyed = replace(self._record, command=(*shell, text))
-        # Names of sources stay out of the key: a stage may be renamed without a new build.
+        # Source names are not in the key, so renaming a stage doesn't invalidate the cache.
         shown = f"{transfer.note}{transfer.written_sources} {transfer.destination} # {hashed}"
         self._record = replace(self._record, command=(*shell, f"#(nop) {shown}"))
         key = make_cache_key(

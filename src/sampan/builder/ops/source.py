@@ -1,4 +1,4 @@
-"""FROM: an image of the store, pulled if need be; the empty state; the build context."""
+"""FROM: an image of the store, pulled if needed; the empty state; the build context."""
 
 from collections.abc import Sequence
 from typing import Protocol
@@ -68,7 +68,7 @@ class BuildContext(Protocol):
     """The build context, which may have to be fetched when a step first needs it."""
 
     async def tree(self, *, whole: bool) -> FileTree:
-        """Return the files; with `whole` also those that no instruction names, as triggers need."""
+        """Return the files; `include_all` adds those that no instruction names, for ONBUILD."""
         ...
 
 

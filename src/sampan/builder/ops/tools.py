@@ -28,6 +28,6 @@ class StepTools(Struct, frozen=True, kw_only=True):
     async def commit(
         self, state: ImageState, layer: NewLayer | None, record: StepRecord
     ) -> ImageState:
-        """Store the image of a step that continues `state`; this is the step's commit point."""
+        """Store the image of a step on top of `state`; this is the step's commit point."""
         spec = compose_spec(state, None if layer is None else layer.diff_id, record)
         return await self.workers.run(store_child, self.workspaces.images, state, spec, layer)

@@ -1,7 +1,7 @@
 """The gRPC methods for the build history: records of past builds, and blobs by digest.
 
 `docker buildx history` reads records over Control, and the logs and attestations that they name
-over containerd's Content service. Blobs of images are there, too.
+over containerd's Content service. That service also serves image blobs.
 """
 
 from collections.abc import Iterator, Mapping
@@ -62,7 +62,7 @@ class RecordServices(Collaborator, kw_only=True):
         """Delete, pin or unpin a record of the build history."""
         if request.Delete:
             await self.history.remove(request.Ref)
-        elif not request.Finalize:  # which requests traces; records are complete without them
+        elif not request.Finalize:  # Finalize requests traces, which records don't need
             await self.history.pin(request.Ref, pinned=request.Pinned)
         return Empty()
 

@@ -1,7 +1,7 @@
 """The methods that BuildKit's clients call on /grpc: Control, and LLBBridge for one build each.
 
 This module only decodes and encodes messages; the work is done in engine/builds/buildkit. A method
-that isn't in the table is answered UNIMPLEMENTED, which is how clients find out what an engine has.
+that isn't in the table returns UNIMPLEMENTED, which is how clients detect an engine's capabilities.
 """
 
 from collections.abc import Mapping

@@ -1,12 +1,12 @@
 """The one table of the routes that restricted sockets may call. All others are refused.
 
-A row names a route as its router does, so a request is judged by the handler that would answer it,
-however its path is spelt. Each level includes those before it. Before adding a row, make sure that
-the answer can't hold environment variables or files. These are missing on purpose:
+A row names a route as its router does, so a request is authorized by the handler that would serve
+it, however its path is spelled. Each level includes those before it. Before adding a row, make sure
+that the response can't contain environment variables or files. These are missing on purpose:
 
     top                  `ps e` prints the environment
     images' history      has ENV and the arguments of builds
-    configs, /swarm      hold files and the tokens to join
+    configs, /swarm      hold files and the join tokens
     attach/ws            a GET that writes to the container
 """
 

@@ -37,8 +37,9 @@ def redact(response: web.StreamResponse) -> web.StreamResponse:
 
 
 def redact_event(event: EngineEvent) -> EngineEvent:
-    """Return the event without an exec's command, and without a failure's text, which may quote
-    the output of a container.
+    """Return the event without exec commands, secret labels and error texts.
+
+    An error text may quote a container's output.
     """
     verb, colon, _ = event.action.partition(":")
     action = f"{verb}: " if colon and verb.startswith("exec_") else event.action
@@ -60,14 +61,14 @@ def _empty_secret_labels(labels: dict[str, str]) -> None:
 
 
 def _empty_secrets(part: object, name: str = "") -> None:
-    """Recursively empty the secret fields of `part`, in place; `name` is its key."""
+    """Recursively clear the secret fields of `node`, in place; `name` is its key."""
     if isinstance(part, list):
         for element in part:
             _empty_secrets(element, name)
     elif isinstance(part, dict) and name == "Labels":
         _empty_secret_labels(part)
-    elif isinstance(part, dict) and name != "Networks":  # whose keys may be any word
-        options = "Options" if "Mountpoint" in part else _HIDDEN_IN.get(name)  # of a volume
+    elif isinstance(part, dict) and name != "Networks":  # its keys are arbitrary network names
+        options = "Options" if "Mountpoint" in part else _HIDDEN_IN.get(name)  # a volume
         for key, value in part.items():
             if key in _HIDDEN or key == options:
                 part[key] = type(value)()

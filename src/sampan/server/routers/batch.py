@@ -1,6 +1,6 @@
 """POST /sampan/containers: create and start containers in bulk, for `sampan compose up`.
 
-The answer is a stream of JSON objects, one for each creation, start or failure:
+The response is a stream of JSON objects, one for each creation, start or failure:
 
     {"Name": "x-web-1", "Id": "0123...", "Warnings": []}
     {"Name": "x-web-1", "Started": true}

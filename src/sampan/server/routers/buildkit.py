@@ -1,8 +1,8 @@
 """POST /session and POST /grpc: connections that turn into gRPC, in either direction.
 
     POST /grpc HTTP/1.1, Upgrade: h2c     the client calls BuildKit's services
-    POST /session, Upgrade: h2c           we call the client's; it says in headers which it has
-    HTTP/2 from the first byte on         the same as /grpc, without a request before
+    POST /session, Upgrade: h2c           we call the client's services, which its headers list
+    HTTP/2 from the first byte on         the same as /grpc, without an upgrade request
     Control.Session, on /grpc             the same inside a call, for sessions that builds share
 
 Each lasts as long as its socket. Sessions get periodic health checks, so that a session whose
@@ -118,7 +118,7 @@ class BuildKitRouter:
     async def _serve(
         self, identifier: str, methods: Sequence[str], connection: GrpcConnection, shared_key: str
     ) -> None:
-        """Register a client's session, and keep it until its connection ends."""
+        """Register a client's session, run its connection, and unregister it when that closes."""
         client = ClientServices(connection, frozenset(method.lower() for method in methods))
         watching = asyncio.ensure_future(_watch_health(client, connection))
         try:

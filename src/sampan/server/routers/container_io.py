@@ -17,7 +17,7 @@ from sampan.server.routes import EngineRoute
 from sampan.server.websocket import accept
 from sampan.wire.versions import ApiVersion
 
-# Before, an attach over WebSocket had all three streams whatever the query said.
+# In older versions, a WebSocket attach has all three streams, regardless of the query.
 WEBSOCKET_STREAMS_SINCE = ApiVersion(1, 42)
 
 
@@ -38,7 +38,7 @@ class ContainerIoRouter:
         """Hijack the connection and attach it to the container's streams until either closes."""
         try:
             session = await self._attacher.attach(call.params["id"], _read_attach_options(call))
-        except SampanError as error:  # dockerd writes this one as plain text
+        except SampanError as error:  # dockerd sends this error as plain text
             body = f"{describe_error(error)}\r\n".encode()
             return web.Response(status=find_status(error), body=body, content_type=RAW)
         try:
@@ -48,6 +48,7 @@ class ContainerIoRouter:
         return NoResponse()
 
     async def attach_websocket(self, call: EngineCall) -> web.StreamResponse:
+        """Attach a WebSocket to the container's streams until either closes."""
         options = _read_attach_options(call)
         if call.version < WEBSOCKET_STREAMS_SINCE:
             options = replace(options, stdin=True, stdout=True, stderr=True)

@@ -23,6 +23,7 @@ class DiskUsageRouter:
         return [EngineRoute("GET", "/system/df", self.measure, ApiVersion(1, 25))]
 
     async def measure(self, call: EngineCall) -> web.Response:
+        """Respond with the disk usage in the API version's format; totals include the trash."""
         kinds = frozenset(call.texts("type")) or USAGE_KINDS
         for kind in sorted(kinds - USAGE_KINDS):
             raise InvalidArgument(f"unknown object type: {kind}")
@@ -33,6 +34,6 @@ class DiskUsageRouter:
         if call.answers < recent.SINCE:
             return call.reply_plain(plain)
         since = compute_totals(plain, verbose=call.flag("verbose"))
-        for kind in kinds - {"build-cache"}:  # on the disk, but not for a prune to reclaim
+        for kind in kinds - {"build-cache"}:  # the trash uses space but is not reclaimable
             since[f"{kind.title()}Usage"]["TotalSize"] += await self._usage.measure_trash(kind)
         return call.reply_plain({**plain, **since} if call.answers == recent.SINCE else since)

@@ -28,7 +28,7 @@ _AT_ONCE = 64  # events in one write
 _END = 2**63  # the latest possible time
 _SEQUENCE = "application/json-seq"
 _RECORD = b"\x1e"  # begins each object of a sequence (RFC 7464)
-_KINDS = {  # and the API version that brought them
+_KINDS = {  # with the API version that introduced each
     "application/jsonl": ApiVersion(1, 53),
     "application/x-ndjson": ApiVersion(1, 52),
     _SEQUENCE: ApiVersion(1, 52),
@@ -38,12 +38,12 @@ _PREFIXED = ("health_status", "exec_create", "exec_start")
 # Filters that match a prefix of the actor's id or name, regardless of the event type.
 _ACTORS = ("container", "volume", "network", "daemon", "plugin", "service", "node", "secret")
 
-# Yields the recorded events of a time span that come before the event with a number.
+# Yields the recorded events of a time span that precede the given event number.
 EventArchive = Callable[[tuple[int, int], int], AsyncIterator[list[EngineEvent]]]
 
 
 class EventsRouter:
-    """`archive` is done once the recorder is loaded."""
+    """Serves GET /events. `archive` completes once the recorder is loaded."""
 
     def __init__(self, events: EventLog, archive: Awaitable[EventArchive] | None = None) -> None:
         self._events = events
@@ -73,13 +73,13 @@ class EventsRouter:
                     elif matching:
                         yield b"".join(begin + self._encode(event, repeats) for event in matching)
                     if matching:
-                        await call.connection.flush()  # so unread events cost next to nothing
+                        await call.connection.flush()  # don't buffer for a slow client
 
         with call.connection.holding_little():
             return await streams.send_bytes(call, send(), kind, at_once=True)
 
     def _encode(self, event: EngineEvent, repeats: bool) -> bytes:
-        """Encode an event once for all the clients that keep up."""
+        """Encode an event through a small cache, which all up-to-date clients share."""
         key = id(event), repeats
         if key not in self._encoded:
             if len(self._encoded) >= 2 * _AT_ONCE:
@@ -131,14 +131,14 @@ def _choose_content_type(call: EngineCall) -> str:
 
 
 def _encode_with_causes(events: list[EngineEvent], begin: bytes, repeats: bool) -> bytes:
-    """Encode events with the member `who`, "" for nobody. May wait for a name service."""
+    """Encode events with the field `who`, "" for the engine. May block on a user name lookup."""
     causes = ("" if event.cause.reason == ENGINE else event.cause.describe() for event in events)
     pairs = zip(events, causes, strict=True)
     return b"".join(begin + encode(event, repeats=repeats, who=who) for event, who in pairs)
 
 
 def encode(event: EngineEvent, *, repeats: bool = True, **more: str) -> bytes:
-    """Return an event as a line of JSON; with `repeats` it has the members dropped in API 1.52."""
+    """Return an event as a JSON line; `legacy_fields` adds the fields removed in API 1.52."""
     message = make_event_message(
         kind=event.type,
         action=event.action,

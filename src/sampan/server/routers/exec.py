@@ -36,7 +36,7 @@ class ExecRouter:
         """
         exec_id = call.params["id"]
         request = await call.body(ExecStart)
-        await self._execs.inspect(exec_id)  # an unknown one is a 404, not a stream
+        await self._execs.inspect(exec_id)  # raise a 404 before the upgrade
         if request.Detach:
             await self._execs.start(exec_id, request)
             return call.empty(200)
@@ -44,7 +44,7 @@ class ExecRouter:
         try:
             session = await self._execs.start(exec_id, request)
         except SampanError as error:
-            # The client has its 101 already: what went wrong is the output; inspect has the code.
+            # The 101 is already sent, so report the error as output; inspect has the exit code.
             line = f"{describe_error(error)}\r\n".encode()
             await stream.write(line if request.Tty else frame(Stream.STDOUT, line))
             await stream.finish()
@@ -77,7 +77,7 @@ def read_terminal_size(call: EngineCall) -> tuple[int, int]:
 
 
 def _read_extent(call: EngineCall, name: str, what: str) -> int:
-    """Parse the query parameter `name` as a terminal's height or width (`what`, for errors)."""
+    """Parse the query parameter `name` as a terminal's `dimension`. Raises InvalidArgument."""
     text = call.request.query.get(name, "")
     digits = text.removeprefix("-")
     if not (digits.isascii() and digits.isdecimal()):

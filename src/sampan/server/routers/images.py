@@ -24,7 +24,7 @@ from sampan.wire.versions import ApiVersion
 MANIFESTS_SINCE = ApiVersion(1, 47)
 IDENTITY_SINCE = ApiVersion(1, 54)
 INSPECTED_SINCE = ApiVersion(1, 48)
-COUNTED_SINCE = ApiVersion(1, 51)  # `Containers` of the list is counted from then on
+COUNTED_SINCE = ApiVersion(1, 51)  # the list's `Containers` field
 
 
 class ImagesRouter(Collaborator, kw_only=True):

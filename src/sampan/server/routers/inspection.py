@@ -24,8 +24,8 @@ from sampan.wire.stats import ContainerStats
 class RowCache:
     """A cache of the JSON rows of the last `docker ps`.
 
-    Making a row takes far longer than seeing that it hasn't changed. `shape` adapts a summary to
-    the clients' API version.
+    Encoding a row takes far longer than checking that it is unchanged. `adapt` converts a summary
+    to the clients' API version.
     """
 
     def __init__(

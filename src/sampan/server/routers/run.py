@@ -1,12 +1,12 @@
 """POST /sampan/run: create, attach, start and wait in one request, for `sampan run`.
 
 The query has `name` and `platform` of a creation, `stdin`, `stdout`, `stderr` and `detachKeys` of
-an attach, and `detach` for a client that leaves when the container runs. The body is a creation's.
+an attach, and `detach` for a client that disconnects after the start. The body is a create request.
 An invalid request gets an error status. Otherwise the connection is hijacked: the client sends the
 standard input, and gets frames (8-byte headers, with a terminal too). Frames of stream 4 are JSON:
 
-    {"Id": "0123...", "Warnings": []}                 it's made, and about to be started
-    {"Started": true}                                 from now on output may come
+    {"Id": "0123...", "Warnings": []}                 created, and about to be started
+    {"Started": true}                                 output may follow
     {"Error": {"Status": 400, "Message": "..."}}      or it couldn't be started: the last frame
     {"StatusCode": 0}                                 the last frame; may have a "Diagnosis" text
 
@@ -89,7 +89,7 @@ class _RunSession:
         yield _frame_status({"Id": run.created.id, "Warnings": warnings})
         try:
             await run.start()
-        except Exception as error:  # noqa: BLE001 - told to the client
+        except Exception as error:  # noqa: BLE001 - reported to the client
             yield _frame_status({"Error": describe_failure(error, what=f"run {run.created.id}")})
             return
         yield _frame_status({"Started": True})

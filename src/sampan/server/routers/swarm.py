@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 class Swarm(Protocol):
     @property
     def control(self) -> "ManagerApi":
-        """The manager's API. Raises an error for clients if this node is no manager."""
+        """The manager's API. Raises an error for clients if this node is not a manager."""
         ...
 
     async def init(self, request: InitRequest) -> str: ...
@@ -60,7 +60,7 @@ def make_swarm_routes(swarm: Swarm) -> list[EngineRoute]:
 
 
 def read_version(call: EngineCall, kind: str) -> int:
-    """Return the version of the object that an update was made from. Raises InvalidArgument."""
+    """Return the version of the object that an update is based on. Raises InvalidArgument."""
     text = call.text("version")
     if not text.isascii() or not text.isdecimal():
         raise InvalidArgument(

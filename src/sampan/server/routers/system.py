@@ -1,4 +1,4 @@
-"""/_ping, /version and /info: facts about the engine itself."""
+"""/_ping, /version and /info: information about the engine."""
 
 from collections.abc import Awaitable, Callable, Mapping
 
@@ -27,8 +27,9 @@ class SystemRouter:
         on_client: Callable[[], None] | None = None,
         list_devices: Callable[[], Awaitable[tuple[list[str], list[str]]]] | None = None,
     ) -> None:
-        """Without `buildkit`, clients are advised to use the classic builder. `on_client` is called
-        when a docker CLI begins a command, which it does with `HEAD /_ping`.
+        """Without `buildkit`, advise clients to use the classic builder.
+
+        `on_client` is called on `HEAD /_ping`, which a Docker CLI sends when it begins a command.
         """
         self._on_client = on_client
         self._builder = {"Builder-Version": "2" if buildkit else "1"}

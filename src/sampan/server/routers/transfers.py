@@ -1,4 +1,4 @@
-"""Images in and out: pull and import, push, load, save."""
+"""Image transfers: pull and import, push, load, save."""
 
 from collections.abc import Sequence
 from typing import TypedDict

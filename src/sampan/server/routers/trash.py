@@ -7,7 +7,7 @@ from sampan.engine.trash.undo import TrashVerbs
 from sampan.server.call import EngineCall
 from sampan.server.routes import EngineRoute, answer
 
-# Deletes the recorder's log lines of these containers, or with None of all that were removed.
+# Deletes the recorder's log lines of these containers, or of all removed containers for None.
 ForgetLogs = Callable[[Sequence[str] | None], Awaitable[None]]
 
 

@@ -1,7 +1,7 @@
 """API endpoints of unsupported features: managed plugins and checkpoints.
 
-They answer 501 with the feature's name; 'page not found' is for paths that the API doesn't have.
-The list of plugins is empty, and no plugin is found by name, in dockerd's words.
+They return 501 with the feature's name; 'page not found' is for paths that the API doesn't have.
+The plugin list is empty, and a lookup by name fails with dockerd's message.
 """
 
 from functools import partial

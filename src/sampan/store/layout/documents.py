@@ -2,15 +2,15 @@
 
     blobs/sha256/<hex>   configs, manifests, layers (uncompressed)
     <hex>/layer.tar      symlink to a layer, where engines before 25 had it
-    index.json           OCI index: one manifest an image and name
+    index.json           OCI index: one manifest per image and name
     manifest.json        [{"Config": path, "RepoTags": [...], "Layers": [paths, base first]}]
                          with "Parent" (an image id) if that image is in the archive too
     oci-layout           {"imageLayoutVersion": "1.0.0"}
     repositories         {"busybox": {"latest": hex of the top layer}}; for the oldest readers
 
 Engines before 25 wrote `<hex>.json` and `<layer>/layer.tar` instead of blobs (equal layers as
-symlinks); readers must take both, and archives with only one of the two indexes. Reading is in
-load.py, writing in save.py; here are the names and the documents.
+symlinks); readers must accept both, and archives with only one of the two indexes. Reading is in
+load.py, writing in save.py; this module has the names and the documents.
 """
 
 from typing import Any

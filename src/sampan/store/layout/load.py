@@ -142,7 +142,7 @@ class ImageLoader(StoreUser, kw_only=True):
         return LoadedImage(image, names, tuple(replaced))
 
     def _add(self, saved: SavedImage, parts: ArchiveMembers) -> LoadedImage:
-        """Store one image of the archive and tag it, noting the images that lose those tags."""
+        """Store one image of the archive and tag it, recording the images that lose those tags."""
         references = load_index.parse_names(saved)
         image = self._add_image(saved, parts)
         replaced = []
@@ -208,7 +208,7 @@ class ImageLoader(StoreUser, kw_only=True):
         here = parts.known_layers.find(diff_id)
         if here is None and layer is not None:
             raise InvalidDiffId(index, expected=diff_id, actual=layer.diff_id)
-        # whatever blob the name stands for, it is checked against the diff id when it is unpacked
+        # Any blob is safe here, because unpacking verifies it against the diff id.
         digest = here or parts.known.get(name) or parse_member_digest(name)
         if digest is None:
             raise InvalidArchive(f"layer {name!r} is missing")

@@ -54,7 +54,7 @@ def _from_descriptor(descriptor: Descriptor, parts: ArchiveMembers) -> SavedImag
     name = (descriptor.annotations or {}).get(documents.NAME_ANNOTATION, "")
     if not name:
         name = (descriptor.annotations or {}).get(documents.REF_ANNOTATION, "")
-        name = name if "/" in name or ":" in name else ""  # a tag alone names nothing
+        name = name if "/" in name or ":" in name else ""  # a bare tag is not a reference
     return SavedImage(
         Config=documents.blob_path(document.config.digest),
         RepoTags=(name,) if _is_name(name) else None,

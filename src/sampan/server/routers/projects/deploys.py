@@ -14,7 +14,7 @@ A stream has JSON objects: events, and then one of these:
     {"Result": "done"}
     {"Result": "failed", "Status": 409, "Message": "..."}
     {"Result": "outdated"}      nothing was changed: wait, and plan again
-    {"Result": "held"}          the client takes the steps now, and keeps the request open
+    {"Result": "held"}          the client now performs the steps, and keeps the request open
 """
 
 import asyncio

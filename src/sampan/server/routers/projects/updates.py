@@ -1,6 +1,6 @@
 """This engine's own routes for rolling updates, and for the history of Compose projects.
 
-POST /sampan/containers/{id}/replace answers a stream of JSON objects, one for each stage:
+POST /sampan/containers/{id}/replace returns a stream of JSON objects, one for each stage:
 
     {"Stage": "created", "Id": "0123...", "Detail": ""}      also started, switched, stopping
     {"Stage": "waiting", "Id": "0123...", "Detail": "", "Progress": "10 s, ..."}      also ready
@@ -8,9 +8,9 @@ POST /sampan/containers/{id}/replace answers a stream of JSON objects, one for e
     {"Stage": "done", "Error": {"Status": 409, "Message": "..."}}
 
 At the stages that the request names, the engine waits for POST /sampan/containers/{id}/proceed:
-Compose copies files and runs hooks then. If the client has left, the new container fails.
+Compose copies files and runs hooks then. If the client has disconnected, the new container fails.
 
-POST /sampan/containers/{id}/ready?progress=1 answers such a stream too, with "waiting" and "done".
+POST /sampan/containers/{id}/ready?progress=1 returns such a stream too, with "waiting" and "done".
 """
 
 import asyncio
@@ -95,7 +95,7 @@ class UpdateRouter(Collaborator, kw_only=True):
         return await self.rollback.roll_back(call.subject, asked)
 
     async def list_unsaved(self, call: EngineCall) -> dict[str, str]:
-        """Answer why a stop-first update would take no snapshot, by volume or bind mount."""
+        """Return why a stop-first update would take no snapshot, by volume or bind mount."""
         container = self.replacer.registry.get(call.subject)
         setting = call.text("snapshot") or "auto"
         places = await self.rollback.data.plan(container, setting, own=[container.id])
@@ -110,6 +110,7 @@ class UpdateRouter(Collaborator, kw_only=True):
         return await streams.send_bytes(call, self._report_stages(call, asked), JSON)
 
     async def await_ready(self, call: EngineCall) -> web.StreamResponse:
+        """Wait until the container is ready; with `progress`, stream the wait as stages."""
         if not call.flag("progress"):
             await self.replacer.check_first(call.subject)
             return call.empty()
@@ -189,7 +190,7 @@ class UpdateRouter(Collaborator, kw_only=True):
             left.set_result("the client disconnected")
 
     async def _pause(self, identifier: str, left: asyncio.Future[str]) -> str:
-        """Wait for the client to proceed; return the failure, or "" for none."""
+        """Wait for the client to proceed; return its error, a disconnect or timeout text, or ""."""
         reply = self._paused[identifier] = asyncio.get_running_loop().create_future()
         try:
             done, _ = await asyncio.wait(
