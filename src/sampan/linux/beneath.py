@@ -15,7 +15,7 @@ from pathlib import Path
 from sampan.linux import libc
 from sampan.linux.file_owner import get_current_owner
 
-_LINK_LIMIT = 40  # as the kernel's MAXSYMLINKS
+_LINK_LIMIT = 40  # the kernel's MAXSYMLINKS
 
 
 def open_beneath(
@@ -45,7 +45,7 @@ def open_beneath(
 
 
 def _check_no_nul(path: str) -> None:
-    """Refuse a path with a NUL: the kernel would see only the part before it."""
+    """Raise FileNotFoundError for a path with a NUL, which the kernel would truncate."""
     if "\0" in path:
         raise FileNotFoundError(errno.ENOENT, os.strerror(errno.ENOENT), path)
 

@@ -4,7 +4,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 HANDLERS = Path("/proc/sys/fs/binfmt_misc")
-# what e_machine says in a program's ELF header (elf.h), by Go's names of architectures
+# The ELF header's e_machine values (elf.h), by Go architecture name.
 _MACHINES = {
     "386": 3,
     "mips64le": 8,
@@ -20,8 +20,9 @@ _ELF = b"\x7fELF"
 
 
 def is_emulated(architecture: str, handlers: Path = HANDLERS) -> bool:
-    """Return whether an emulator runs the architecture's programs in containers. That needs the
-    flag F, since containers don't see the host's files.
+    """Return whether an emulator can run the architecture's programs in containers.
+
+    The handler needs the flag F, since containers don't see the host's files.
     """
     return _MACHINES.get(architecture) in set(_list_emulated_machines(handlers))
 

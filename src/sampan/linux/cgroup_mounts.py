@@ -37,7 +37,7 @@ class HierarchyMounts:
 
     def complete(self) -> None:
         """Mount each active hierarchy whose mount point is empty. Usually this costs one read."""
-        with open(self._memberships) as source:  # noqa: PTH123 - a third of what a Path takes
+        with open(self._memberships) as source:  # noqa: PTH123 - three times faster than Path
             mount_table = source.read()
         if mount_table == self._seen:
             return
@@ -50,7 +50,7 @@ class HierarchyMounts:
         self._seen = mount_table if is_complete else ""
 
     def _complete(self, names: str) -> None:
-        """Mount the v1 hierarchy of `names` if its directory is unmounted; log a failure."""
+        """Mount the v1 hierarchy of `controllers` if its directory is unmounted; log a failure."""
         target = self._root / _RENAMED.get(names, names).removeprefix("name=")
         if not target.exists():  # crun leaves it out
             return

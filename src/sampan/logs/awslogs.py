@@ -4,7 +4,7 @@ With a multiline pattern, the lines up to the next match form one event. Empty e
 https://docs.aws.amazon.com/AmazonCloudWatchLogs/latest/APIReference/API_PutLogEvents.html
 
 The region comes from the options or AWS_REGION, never from Amazon's metadata service; awssign.py
-finds the keys. `awslogs-credentials-endpoint` is refused.
+finds the credentials. `awslogs-credentials-endpoint` is refused.
 """
 
 import asyncio
@@ -34,9 +34,9 @@ OPTIONS = frozenset(
 EVENT_BYTES = 262144 - 26  # CloudWatch's event size limit, less its overhead
 EVERY_S = 5
 BUFFERED = 4096
-_BATCH, _BATCH_BYTES = 10_000, 1 << 20  # the most that one request may hold
+_BATCH, _BATCH_BYTES = 10_000, 1 << 20  # limits of one request
 _EMF = "json/emf"
-_DATE_PARTS = {  # strftime's, as patterns
+_DATE_PARTS = {  # directive -> regex
     "%a": "(?:Mon|Tue|Wed|Thu|Fri|Sat|Sun)",
     "%A": "(?:Monday|Tuesday|Wednesday|Thursday|Friday|Saturday|Sunday)",
     "%w": "[0-6]",

@@ -16,11 +16,11 @@ from hmac import digest
 from pathlib import Path
 from typing import Any
 
-Keys = tuple[str, str, str]  # the key's id, its secret and the session token; each may be empty
+Keys = tuple[str, str, str]  # key ID, secret, session token; each may be empty
 
 
 def find_keys() -> Keys:
-    """Return the keys in the environment or the credentials file. Blocks."""
+    """Return the credentials from the environment or the shared file, if any. Blocks."""
     environment = os.environ
     if environment.get("AWS_ACCESS_KEY_ID") and environment.get("AWS_SECRET_ACCESS_KEY"):
         token = environment.get("AWS_SESSION_TOKEN", "")
@@ -31,7 +31,7 @@ def find_keys() -> Keys:
     profiles = configparser.RawConfigParser(strict=False, allow_no_value=True)
     with suppress(OSError, configparser.Error):
         text = Path(path).read_text(encoding="utf-8-sig", errors="replace")
-        profiles.read_file(map(str.strip, text.splitlines()))  # indented lines continue no value
+        profiles.read_file(map(str.strip, text.splitlines()))  # disable continuation lines
     profile = environment.get("AWS_PROFILE") or "default"
     names = ("aws_access_key_id", "aws_secret_access_key", "aws_session_token")
     identifier, secret, token = (profiles.get(profile, name, fallback="") or "" for name in names)
@@ -39,12 +39,12 @@ def find_keys() -> Keys:
 
 
 class KeyFinder:
-    """Finds the keys of one log stream."""
+    """Provides the AWS credentials of one log stream."""
 
-    _role: Any = None  # botocore's credentials, which renew themselves; it has no types
+    _role: Any = None  # from botocore (untyped); refreshed automatically
 
     def find(self) -> Keys:
-        """Return the keys of `find_keys`, or else a role's. Blocks. Raises ConnectionError."""
+        """Return the static credentials, or else a role's. Blocks. Raises ConnectionError."""
         if (keys := find_keys())[0]:
             return keys
         try:

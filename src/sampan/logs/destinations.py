@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 SEVERITIES = {"stdout": 6, "stderr": 3}  # syslog's "info" and "error"
 CONNECT_S = 10.0
 WRITE_S = 60.0
-ANSWER_S = 30.0  # as Docker's Splunk driver waits
+ANSWER_S = 30.0  # as in Docker's Splunk driver
 ANSWER_BYTES = 1 << 16
 
 
@@ -37,7 +37,7 @@ class Destination:
     def __init__(self, settings: dict[str, Any], report: Callable[[str], None]) -> None:
         self.settings = settings
         self.report = report
-        self.every_s: float = settings.get("every_s", 0)  # how long lines wait for a fuller batch
+        self.every_s: float = settings.get("every_s", 0)  # the wait for a fuller batch
         if "retry_s" in settings:
             self.pauses_s = (max(settings["retry_s"], 0.01), self.pauses_s[1])
 
@@ -46,7 +46,7 @@ class Destination:
         raise NotImplementedError
 
     async def close(self) -> None:
-        """End the connection; the next `send` makes another."""
+        """Close the connection; the next `send` reconnects."""
         raise NotImplementedError
 
     def make_tls_context(self) -> ssl.SSLContext:
@@ -77,7 +77,7 @@ class SocketDestination(Destination):
     _connected_at = 0.0
 
     def encode(self, line: QueuedLine) -> Sequence[bytes]:
-        """Return the messages that stand for a line."""
+        """Encode a line as zero or more messages."""
         raise NotImplementedError
 
     def send_large(self, sock: socket.socket, message: bytes) -> None:
@@ -157,7 +157,7 @@ class SocketDestination(Destination):
                 raise
 
     async def read_until(self, mark: bytes) -> None:
-        """Wait until the receiver has sent `mark`."""
+        """Wait until the receiver has sent `marker`. Raises OSError, also on a timeout."""
         assert self._stream is not None
         async with asyncio.timeout(self.settings.get("patience_s") or WRITE_S):
             await self._stream[0].readuntil(mark)
@@ -179,7 +179,7 @@ class SocketDestination(Destination):
 
 
 class HttpDestination(Destination):
-    """A receiver of requests with many lines each."""
+    """An HTTP receiver, which takes a batch of lines per request."""
 
     pauses_s = (1.0, 30.0)
     _session: "aiohttp.ClientSession | None" = None

@@ -32,7 +32,7 @@ DRIVERS: dict[str, frozenset[str]] = {  # name -> options
     "none": frozenset(),
 }
 DEFAULT = "json-file"
-BUFFER_BYTES = 100 << 20  # of a remote driver's queue on disk
+BUFFER_BYTES = 100 << 20  # a remote driver's on-disk queue
 _UNLIMITED = "-1"
 _HUMAN_SIZE = re.compile(r"(\d+(?:\.\d+)?) ?([kmgtp]?)(?:i?b)?")
 
@@ -70,7 +70,7 @@ def has_log_file(driver: str, options: Mapping[str, str] | None = None) -> bool:
 
 
 def is_file_shown(driver: str) -> bool:
-    """Return whether inspect shows the file's path; it hides that of a cache."""
+    """Return whether `inspect` shows the log file's path; the path of a cache is hidden."""
     return driver in _DEFAULTS
 
 

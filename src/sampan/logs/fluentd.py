@@ -1,4 +1,4 @@
-"""The `fluentd` driver: its options, and Fluentd's forward protocol, a MessagePack array a line.
+"""The `fluentd` driver: its options, and the forward protocol, one MessagePack array per line.
 
     [tag, time, {container_id, container_name, source, log, ...}, {"chunk": mark}]
 

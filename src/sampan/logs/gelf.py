@@ -1,8 +1,8 @@
-"""The `gelf` driver: its options, and messages in Graylog's format 1.1, one JSON object a line.
+"""The `gelf` driver: its options, and messages in Graylog's format 1.1, one JSON object per line.
 
-Over TCP messages end with a NUL byte and are never compressed. Over UDP they are (gzip unless told
-otherwise), and one that doesn't fit into a datagram goes out in chunks: 1e 0f, 8 bytes that the
-chunks of a message share, the chunk's number, how many there are, the data.
+Over TCP messages end with a NUL byte and are never compressed. Over UDP they are compressed (gzip
+by default), and a message that doesn't fit into a datagram is sent in chunks: 1e 0f, an 8-byte
+message ID, the sequence number, the chunk count, the data.
 https://go2docs.graylog.org/current/getting_in_log_data/gelf.html
 
 `gelf-tcp-max-reconnect` has no effect: an unreachable receiver is retried while lines are queued.

@@ -15,7 +15,10 @@ def read_flag(text: str, prefix: str = "") -> bool:
 
 
 def read_duration_s(text: str, prefix: str = "") -> float:
-    """Parse a duration like `1m30s`; empty is 0. Raises InvalidArgument after `prefix`."""
+    """Parse a duration like `1m30s` into seconds; empty is 0.
+
+    Raises InvalidArgument, whose message begins with `prefix`.
+    """
     if not text:
         return 0.0
     try:

@@ -1,4 +1,4 @@
-"""Hand every file of a log to its followers, however fast the log is rotated.
+"""Hard links that let log followers read every file, however fast the log is rotated.
 
     <log>.follower-<random>/   locked (flock) by the follower for as long as it lives
         <age>                  a rotated file, linked there by the writer before it was renamed
@@ -16,7 +16,7 @@ from pathlib import Path
 
 from sampan.logs.segments import Segment, close_all, find_segment
 
-_TAKE = 16  # files at a time: a follower may be thousands of them behind
+_TAKE = 16  # per call: a follower may be thousands of files behind
 
 
 class Handover:
@@ -49,6 +49,7 @@ class Handover:
                 os.close(lock)
 
     def close(self) -> None:
+        """Delete the follower's directory and release its lock."""
         if self._folder is not None:
             shutil.rmtree(self._folder, ignore_errors=True)
             self._folder = None
@@ -78,7 +79,7 @@ class Handover:
 
     @staticmethod
     def _take(names: list[Path], last: Segment) -> list[Segment]:
-        """Open the files that come after `last`, and unlink all `names`."""
+        """Open the files that come after `last`, and unlink all `paths`."""
         segments: list[Segment] = []
         for name in names:
             segment = find_segment(name)

@@ -48,9 +48,9 @@ class JournalFailed(Unavailable):
 
 
 def parse_entry(line: bytes) -> tuple[JsonLogRecord, str] | None:
-    """Return the record and the cursor of a line of journalctl; None if the line is no entry."""
+    """Return the record and the cursor of a line of journalctl; None if it isn't an entry."""
     try:
-        # Any: journalctl's values are of the shapes that the module's docstring names
+        # Any: the module docstring lists the possible value types
         fields: dict[str, Any] = msgspec.json.decode(line)
         time_ns = int(fields["__REALTIME_TIMESTAMP"]) * 1000
         text = _decode_value(fields["MESSAGE"])
@@ -69,10 +69,10 @@ def parse_entry(line: bytes) -> tuple[JsonLogRecord, str] | None:
 
 
 def _decode_value(value: object) -> bytes:
-    """Return a field's bytes; of a repeated field the first value. Raises TypeError."""
+    """Return a field's bytes, or a repeated field's first value. Raises TypeError."""
     if isinstance(value, str):
         return value.encode()
-    if value is None:  # longer than journalctl shows, which --all forbids
+    if value is None:  # journalctl omitted a long value; can't happen with --all
         return b""
     if isinstance(value, list):
         if all(isinstance(part, int) for part in value):
@@ -172,7 +172,7 @@ class JournalReader:
 async def _read_batches(
     process: Process, stop: "asyncio.Future[Any] | None"
 ) -> AsyncIterator[list[bytes]]:
-    """Yield the process's lines as they come, many at once while there are many."""
+    """Yield the process's available lines in batches, until EOF or `stop` is done."""
     assert process.stdout is not None
     lines: list[bytes] = []
     reading = asyncio.ensure_future(process.stdout.readline())

@@ -1,10 +1,10 @@
-"""The json-file log as Docker writes it: one object a line.
+"""The json-file log as Docker writes it: one object per line.
 
     {"log":"text\\n","stream":"stdout","attrs":{"tag":"x"},"time":"2026-01-02T03:04:05.678Z"}
 
-The writing side is the monitor's (runtime/monitor/logfile.py); this is what readers need. A line
-that isn't a record (a torn write at a power cut) is skipped. Files beside the log are its rotated
-predecessors: `<log>.1` is the newest, `.gz` ones are compressed.
+The writing side is the monitor's (runtime/monitor/logfile.py); this is what readers need. An
+invalid line (a torn write in a power failure) is skipped. Rotated files are next to the log:
+`<log>.1` is the newest, `.gz` ones are compressed.
 """
 
 from functools import lru_cache
@@ -36,7 +36,7 @@ class JsonLogRecord(msgspec.Struct, frozen=True):
 
     @property
     def line(self) -> bytes:
-        """The text as bytes. It ends with a newline unless the line was cut or the output ended."""
+        """The text as bytes. It ends with a newline unless it was split or is the last."""
         return self.log.encode(errors="surrogateescape")
 
     @property

@@ -1,9 +1,9 @@
-"""Read the lines that wait on disk for a remote log driver.
+"""Read the on-disk queues of remote log drivers.
 
     <root>/wake           a FIFO: a monitor writes its queue's name after each change
     <root>/<container>/   one queue, locked (flock) by the monitor while the container runs
         1, 2, 3 ...       segments: the driver's settings in one line of JSON, then lines of
-                          `<stream> <time_ns> <name of a long line> <piece's number> <last> <text>`
+                          `<stream> <time_ns> <partial ID> <ordinal> <last> <text>`
         position          `<segment> <offset>` of the first line that wasn't delivered
 
 The writer is runtime/monitor/logqueue.py. It appends to the newest segment only, and a new run of
@@ -22,11 +22,11 @@ BATCH_BYTES = 1 << 19  # twice the longest line of any driver
 
 
 class QueuedLine(NamedTuple):
-    """A line without its newline, or one piece of a long line."""
+    """A line without its newline, or one chunk of a long line."""
 
     stream: str
     time_ns: int
-    partial_id: str  # shared by the pieces of a long line; empty for a whole line
+    partial_id: str  # shared by the chunks of a long line; empty for a whole line
     ordinal: int
     is_last: bool
     data: bytes
@@ -72,11 +72,11 @@ class LogQueue:
         return settings, lines
 
     def commit(self) -> None:
-        """Store `position`, and remove the segments before it."""
+        """Delete the segments before `position`, and store it; a failure to store is ignored."""
         for number in self._list_segments():
             if number < self.position[0]:
                 (self._folder / str(number)).unlink()
-        with suppress(OSError):  # a full disk: the next sender repeats some lines
+        with suppress(OSError):  # on a full disk, the next sender repeats some lines
             fd = os.open(self._folder / "position", os.O_WRONLY | os.O_CREAT, 0o600)
             try:
                 os.write(fd, b"%20d %20d" % self.position)

@@ -29,7 +29,7 @@ class _Selection(Struct, frozen=True):
     stderr: bool
 
     def select(self, records: list[JsonLogRecord]) -> tuple[list[JsonLogRecord], bool]:
-        """Return the wanted records, and whether `until_ns` has been passed."""
+        """Return the matching records, and whether `until_ns` has been passed."""
         if self.stdout and self.stderr and not self.since_ns and not self.until_ns:
             return records, False
         wanted: list[JsonLogRecord] = []
@@ -192,7 +192,7 @@ class _Follower:
             self._segments = open_segments(self._path)
         while self._segments:
             current = self._segments[0]
-            if not current.compressed and current.offset > current.size_bytes:  # emptied in place
+            if not current.compressed and current.offset > current.size_bytes:  # truncated
                 current.offset = 0
             # Check before reading: once a newer file exists, this file is complete.
             if len(self._segments) == 1:

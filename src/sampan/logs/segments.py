@@ -13,13 +13,13 @@ from pathlib import Path
 from sampan.logs.jsonfile import PIECE_BYTES, JsonLogParser, find_highest_number
 
 BLOCK_BYTES = 1 << 16  # read at a time while seeking
-BATCH_BYTES = 1 << 15  # of text at a time; a stalled client keeps about ten times as much alive
+BATCH_BYTES = 1 << 15  # text per batch; a stalled client retains about ten times as much memory
 _HEAD_BYTES = 512
-_GZIP_WINDOW = 31  # zlib: a gzip header is wanted
+_GZIP_WINDOW = 31  # makes zlib expect a gzip header
 
 
 class Segment:
-    """One file of a log. `lines` gives whole lines from `offset` on and moves it."""
+    """One open file of a log. `read_lines` yields lines from `offset`, and advances it."""
 
     def __init__(self, path: Path) -> None:
         self.compressed = path.suffix == ".gz"
@@ -101,7 +101,7 @@ class Segment:
             yield block
 
     def _decompress(self) -> Iterator[bytes]:
-        """Yield the decompressed text in blocks, without a damaged end."""
+        """Yield the decompressed text in blocks; stop silently at corrupt data."""
         unpacker = zlib.decompressobj(_GZIP_WINDOW)
         position = 0
         try:
@@ -119,9 +119,9 @@ class Segment:
         return sum(len(batch) for batch in self.lines())
 
     def seek_tail(self, count: int) -> int:
-        """Go to the last `count` lines of a plain file; returns how many there are.
+        """Seek to the last `count` lines of an uncompressed file; return how many it has.
 
-        A long line has several records: only the last one counts.
+        The result is at most `count`. The records of one long line count as one line.
         """
         line_count = 0
         end = -1
@@ -211,7 +211,7 @@ def open_segments(path: Path) -> list[Segment]:
 
 
 def find_segment(path: Path) -> Segment | None:
-    """Open the file, if it exists."""
+    """Open the file as a segment; return None if it doesn't exist."""
     try:
         return Segment(path)
     except FileNotFoundError:

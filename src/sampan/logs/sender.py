@@ -81,7 +81,7 @@ class QueueDelivery:
                 await self._await_batch(destination.every_s)
                 lines = self.queue.read()[1]
             await self._send(destination, lines)
-        except Exception as error:  # noqa: BLE001 - reported; no receiver may end the others' work
+        except Exception as error:  # noqa: BLE001 - reported; must not stop other queues
             self.is_failing = True
             self._report_once(str(error) or "no answer")
             first_s = 1.0
@@ -110,7 +110,7 @@ class QueueDelivery:
         return self._destination
 
     async def _await_batch(self, limit_s: float) -> None:
-        """Wait until a request is worth making, the container has ended, or `limit_s` is over."""
+        """Wait until enough is queued for a request, the container exits, or `limit_s` passes."""
         deadline = time.monotonic() + limit_s
         enough = min(BATCH_BYTES, json.loads(self._settings)["buffer_bytes"]) // 2
         while self.queue.count_unread_bytes() < enough and self.queue.has_writer():
@@ -149,6 +149,7 @@ class QueueDelivery:
         return False
 
     def _report_once(self, text: str) -> None:
+        """Report a problem to the daemon, unless it equals the previous report."""
         if text != self._last_report:
             self._last_report = text
             self._report(f"{self._folder.name} {self._driver}: {text}")
@@ -188,7 +189,7 @@ class LogSender:
             await self._stop()
 
     def _wake(self, names: set[str]) -> None:
-        """Tell the named queues' deliveries about new lines, starting those not yet running."""
+        """Notify the named queues' deliveries of new lines, starting those not yet running."""
         for name in names:
             if name in self._running:
                 self._running[name][0].changed.set()
@@ -197,6 +198,7 @@ class LogSender:
                 self._running[name] = delivery, asyncio.create_task(self._deliver(name, delivery))
 
     async def _deliver(self, name: str, delivery: QueueDelivery) -> None:
+        """Run a delivery; if its queue is unreadable, report that and delay the next attempt."""
         try:
             await delivery.run()
         except OSError as error:

@@ -1,7 +1,7 @@
 """The `splunk` driver: its options, and events for Splunk's HTTP event collector.
 
 inline  {"line": text, "source": stream, "tag": ..., "attrs": {...}}
-json    the same with a line that is JSON embedded as it is
+json    the same, but a line that is valid JSON is embedded unquoted
 raw     "tag key=value ... text"
 
 `splunk-verify-connection` has no effect: an unreachable collector never prevents a start.

@@ -1,4 +1,4 @@
-"""The `syslog` driver: its options, and messages in the forms that dockerd writes.
+"""The `syslog` driver: its options, and messages in dockerd's formats.
 
     ""            <30>Jan  2 15:04:05 tag[pid]: text
     rfc3164       <30>Jan  2 15:04:05 host tag[pid]: text

@@ -1,7 +1,7 @@
 """Log record attributes: a templated tag, and selected labels and environment variables.
 
-A tag is a Go template over dockerd's facts of a container (`LogTagFacts.fields`), with the maps
-`.ContainerLabels` and `.ContainerEnv`.
+A tag is a Go template over the container fields that dockerd provides (`LogTagContext`), with the
+maps `.ContainerLabels` and `.ContainerEnv`.
 """
 
 import re
@@ -18,7 +18,7 @@ DEFAULT_TAG = "{{.ID}}"
 
 
 class LogTagFacts(Struct, frozen=True, kw_only=True):
-    """The facts of a container that tag templates may name. `image_id` begins with `sha256:`."""
+    """The container data available to tag templates. `image_id` begins with `sha256:`."""
 
     id: str
     name: str
@@ -97,7 +97,10 @@ def compile_pattern(text: str) -> re.Pattern[str]:
 
 
 def select_attributes(options: Mapping[str, str], facts: LogTagFacts) -> dict[str, str]:
-    """Return the labels and variables that `labels`, `env` and their `-regex` forms name."""
+    """Return the labels and environment variables that the log options select.
+
+    The options are `labels`, `env`, `labels-regex` and `env-regex`.
+    """
     attributes: dict[str, str] = {}
     for names, source in ((options.get("labels"), facts.labels), (options.get("env"), facts.env)):
         for name in (names or "").split(","):
@@ -114,7 +117,7 @@ def select_attributes(options: Mapping[str, str], facts: LogTagFacts) -> dict[st
 
 
 def build_attributes(options: Mapping[str, str], facts: LogTagFacts) -> dict[str, str]:
-    """Return the `attrs` of json-file records: chosen labels and variables, and the tag if set."""
+    """Return the `attrs` of json-file records: `select_attributes`, plus the tag if set."""
     attributes = select_attributes(options, facts)
     if tag := options.get("tag"):
         attributes["tag"] = render(tag, facts)

@@ -37,7 +37,7 @@ class HealthSpec(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class ImageRunConfig(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """`config` of an image: the defaults of containers made from it."""
+    """`config` of an image: the defaults of containers created from it."""
 
     User: str = ""
     ExposedPorts: dict[str, Empty] | None = None

@@ -1,6 +1,6 @@
-"""Image manifests and indexes of both families, decoded from the exact bytes that were hashed.
+"""OCI and Docker manifests and indexes, decoded from the exact bytes that were hashed.
 
-Never re-encode a manifest that came from outside: its digest is of the bytes. Documents that
+Never re-encode a manifest that came from outside: its digest covers the exact bytes. Documents that
 could be read both as an index and as a manifest are refused (CVE-2021-41190), and so is schema 1.
 """
 
@@ -87,7 +87,10 @@ def _document(data: bytes) -> dict[str, Any]:
 
 
 def _kind(document: dict[str, Any], said: str | None) -> type[Manifest] | type[Index]:
-    """Tell a manifest from an index, checking it against the served media type `said`."""
+    """Return whether the document is a Manifest or an Index, checking its media types.
+
+    Raises InvalidManifest for a contradiction, and Unsupported for schema 1.
+    """
     inside = document.get("mediaType")
     known = mediatypes.INDEXES | mediatypes.MANIFESTS | mediatypes.SCHEMA1
     declared = said if said in known else inside

@@ -1,4 +1,4 @@
-"""Media types of manifests, configs and layers, in both families (OCI and Docker schema 2)."""
+"""Media types of manifests, configs and layers, for OCI and Docker schema 2."""
 
 OCI_INDEX = "application/vnd.oci.image.index.v1+json"
 OCI_MANIFEST = "application/vnd.oci.image.manifest.v1+json"
@@ -26,7 +26,7 @@ CONFIGS = frozenset({OCI_CONFIG, DOCKER_CONFIG})
 OLD_CONFIGS = frozenset({"application/octet-stream", "application/json", "text/html", ""})
 PLAIN_LAYERS = frozenset({OCI_LAYER, DOCKER_LAYER})
 
-# What a puller accepts, in the order that Docker sends.
+# The Accept header of a pull, in the order that Docker sends.
 ACCEPTED = (DOCKER_MANIFEST, DOCKER_INDEX, OCI_INDEX, OCI_MANIFEST)
 
 

@@ -23,7 +23,7 @@ __all__ = [
     "serves",
 ]
 
-# (as uname or users say it) -> (architecture, variant)
+# (name in uname or user input) -> (architecture, variant)
 _ARCHITECTURES = {
     "x86_64": ("amd64", ""),
     "x86-64": ("amd64", ""),
@@ -120,23 +120,23 @@ def _parse_single(word: str) -> Platform:
 
 
 def select(index: _HasManifests, platform: Platform) -> Descriptor:
-    """Return the index entry that fits a platform best, else one without a platform.
+    """Return the index entry that best matches a platform, else one without a platform.
 
-    Raises NotFound. Attestations (platform unknown/unknown) never fit.
+    Raises PlatformMissing. Attestations (platform unknown/unknown) never match.
     """
     entries = [(_read_platform(entry), entry) for entry in index.manifests]
     for wanted in _list_compatible(normalise(platform)):
         for offered, entry in entries:
             if offered is not None and _is_equal(offered, wanted):
                 return entry
-    for offered, entry in entries:  # in the index of a build cache they are layers
+    for offered, entry in entries:  # a build cache index also lists layers
         if offered is None and entry.mediaType in MANIFESTS | INDEXES:
             return entry
     raise PlatformMissing(f"no matching manifest for {platform} in the manifest list entries")
 
 
 def serves(offered: Platform, wanted: Platform) -> bool:
-    """Return whether an image for `offered` is compatible with the platform `wanted`."""
+    """Return whether an image for `offered` can run on the platform `requested`."""
     image = normalise(offered)
     asked = normalise(wanted)
     if not offered.variant and (image.os, image.architecture) == (asked.os, asked.architecture):

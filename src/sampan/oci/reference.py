@@ -1,4 +1,4 @@
-"""Names of images as users write them, and their one canonical form.
+"""Image references: parsing, and the canonical and familiar forms.
 
     busybox                    docker.io/library/busybox
     ns/im:1                    docker.io/ns/im:1
@@ -84,7 +84,7 @@ class Reference(Struct, frozen=True):
         return self.name + self._suffix()
 
     def _suffix(self) -> str:
-        """Return `:tag` and `@digest`, as far as the reference has them."""
+        """Return `:tag` and `@digest`, each if the reference has it."""
         tag = f":{self.tag}" if self.tag is not None else ""
         return f"{tag}@{self.digest}" if self.digest is not None else tag
 

@@ -8,7 +8,7 @@ from sampan.errors import InvalidArgument
 from sampan.lib.labels import UPDATE
 from sampan.oci.reference import parse_reference
 
-_STAGES = ("dev", "alpha", "a", "beta", "b", "pre", "preview", "rc")  # pre-release markers
+_STAGES = ("dev", "alpha", "a", "beta", "b", "pre", "preview", "rc")  # in sort order
 _STAGE = rf"[-_.]?(?i:{'|'.join(_STAGES)})(?:[-_.]?\d+)?(?=[-_]|$)"
 _VERSION = re.compile(rf"(v?)(\d+(?:\.\d+)*)({_STAGE})?([-_].*)?")
 # These count the builds of one version. Other numbers, as in -alpine3.19 or -pg16, name a variant.
@@ -66,7 +66,7 @@ def _escape(suffix: str | None) -> str:
 
 
 def list_allowed_tags(pattern: re.Pattern[str], present: str, tags: Iterable[str]) -> list[str]:
-    """Return the matching tags that are not lower than the tag `present`, highest last."""
+    """Return the matching tags that are not lower than the tag `current`, highest last."""
     lowest = make_sort_key(present)
     matching = sorted((make_sort_key(tag), tag) for tag in filter(pattern.fullmatch, tags))
     if not pattern.fullmatch(present):  # then only versions can be compared, and not `latest`
@@ -107,9 +107,10 @@ def advise_rule(rule: str, tag: str, offered: list[str]) -> str:
 
 
 def compare_images(wanted: str, installed: str, rules: Iterable[str]) -> tuple[bool, str]:
-    """Return whether a service keeps the image of an automatic update, and a warning or "".
+    """Return whether a service keeps its automatically updated image, and a warning or "".
 
-    It is kept if a Compose file names a lower tag, from which one of the `rules` leads to it.
+    The `installed` image is kept if one of the `rules` allows it as an update of the tag that the
+    Compose file declares.
     """
     old, new = (parse_reference(image).with_default_tag() for image in (wanted, installed))
     if old.name != new.name or not (old.tag and new.tag):

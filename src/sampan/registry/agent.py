@@ -14,13 +14,13 @@ from sampan.wire.versions import REPORTED_VERSION
 ENGINE_AGENT = f"docker/{REPORTED_VERSION} os/linux"
 _LONGEST_CLIENT = 256
 
-# The list is emptied when its call ends, as the tasks that a call spawns may live on.
+# The list is cleared when the API call returns, because the tasks that it spawned may outlive it.
 _clients: ContextVar[list[str] | None] = ContextVar("client_agent", default=None)
 
 
 @contextmanager
 def asking_for(client_agent: str) -> Iterator[None]:
-    """Name this client in the block's requests to registries."""
+    """Add the client's User-Agent to the registry requests that the block makes."""
     clients = [client_agent] if client_agent else []
     token = _clients.set(clients)
     try:

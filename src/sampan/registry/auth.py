@@ -78,7 +78,7 @@ def repository_scope(name: str, actions: str) -> str:
 def add_demanded_scopes(scopes: Sequence[str], challenges: Iterable[Challenge]) -> tuple[str, ...]:
     """Return `scopes`, preceded by any additional scopes that the challenges demand.
 
-    ACR has an action of its own for lists of tags, and gateways know repositories by other names.
+    ACR has a separate action for listing tags, and gateways know repositories by other names.
     Some token servers read only the first scope.
     """
     demanded = [
@@ -116,7 +116,7 @@ class Token(msgspec.Struct, frozen=True):
 
 
 class Authorizer:
-    """Makes Authorization headers; one per daemon. `clock` is monotonic seconds."""
+    """Builds Authorization headers; one per daemon. `clock` returns monotonic seconds."""
 
     def __init__(
         self, transport: Transport, *, clock: Callable[[], float] = time.monotonic

@@ -1,4 +1,4 @@
-"""Requests to one repository at a registry: discovery, authorisation, retries.
+"""Requests to one repository at a registry: discovery, authorization, retries.
 
 `Registries` is the daemon's single entry point to registries. For a reference it yields the
 `Repository`s to try, in order: mirrors before the registry, and TLS before plain HTTP where that is
@@ -6,10 +6,10 @@ allowed. A host without an HTTP response is skipped; if none responds, the last 
 host's challenges are discovered at `/v2/` and cached for a few minutes; if a request with cached
 challenges fails, they are discovered again.
 
-    401               one fresh token, with the scopes that it demands; then the answer stands
-    401 elsewhere     after a redirect or link to another registry: one anonymous token of that
-    408, 429, 5xx,    tried again (failures.py) up to `max_attempts`, while the body can be sent
-    no response       again (`retry=False` otherwise)
+    401               one retry with a fresh token for the demanded scopes
+    401 elsewhere     after a redirect or link to another host: one retry with an anonymous token
+    408, 429, 5xx,    retried (failures.py) up to `max_attempts`; pass `retry=False` if the body
+    no response       can't be sent again
 """
 
 import asyncio
@@ -61,7 +61,7 @@ _PATIENCE_S = {"HEAD": 600.0, "GET": 600.0, "POST": 3600.0, "PATCH": 3600.0, "PU
 
 
 class Discovered(Struct, frozen=True):
-    """The challenges that `/v2/` of an endpoint answered, and when to ask again."""
+    """The challenges of an endpoint's `/v2/`, and when they expire from the cache."""
 
     challenges: tuple[Challenge, ...]
     expires_s: float
@@ -92,7 +92,7 @@ class Registries:
 
     @asynccontextmanager
     async def trusting(self, domain: str) -> AsyncIterator["Registries"]:
-        """Yield a client for which `domain` is an insecure registry; this one for ""."""
+        """Yield a temporary client that treats `domain` as insecure; `self` if it is ""."""
         if not domain:
             yield self
             return
@@ -121,7 +121,11 @@ class Registries:
     async def rediscover(
         self, endpoint: RegistryEndpoint
     ) -> tuple[RegistryEndpoint, tuple[Challenge, ...]]:
-        """Ask a host for its challenges again, without TLS too if allowed. Raises Unreachable."""
+        """Discard a host's cached challenges and discover them again.
+
+        Falls back to plain HTTP if allowed. Returns the endpoint that responded and its challenges.
+        Raises Unreachable.
+        """
         endpoints = [endpoint]
         if not endpoint.mirror:
             endpoints = list_endpoints(self.settings, endpoint.host, pull=False)
@@ -151,10 +155,11 @@ class Registries:
         actions: str,
         without: Collection[str] = (),
     ) -> AsyncIterator["Repository"]:
-        """Yield the repository at each endpoint that answers, mirrors first.
+        """Yield the repository at each endpoint that responds, mirrors first.
 
-        `without` are mirrors to leave out. Once a host has answered over TLS, its plain endpoint
-        isn't offered. Raises Unreachable if the registry itself doesn't answer.
+        `skip_mirrors` has base URLs to leave out. Mirrors get no credentials. Once a host has
+        responded over TLS, its HTTP endpoint is skipped. Raises Unreachable if the registry itself
+        doesn't respond.
         """
         failure: SampanError | None = None
         answered: set[str] = set()
@@ -197,7 +202,7 @@ class Registries:
 
 
 class Repository:
-    """A repository at an endpoint, as one pull or push (its credentials) sees it."""
+    """A repository at one endpoint, with the credentials of one pull or push."""
 
     _max_downloads = RegistrySettings().max_downloads
 
@@ -212,7 +217,7 @@ class Repository:
         challenges: Sequence[Challenge],
         remembered: bool = False,
     ) -> None:
-        """`remembered` means that endpoint and challenges are cached and may be stale."""
+        """`may_be_stale` means that the endpoint and challenges came from the cache."""
         self._registries = registries
         self.endpoint = endpoint
         self.name = name
@@ -233,7 +238,7 @@ class Repository:
         return self._registries.settings.max_attempts
 
     def url(self, path: str) -> str:
-        """Return the URL of a path below the repository; absolute ones are kept."""
+        """Return the URL of a path relative to the repository, or of an absolute path or URL."""
         if path.startswith(("http://", "https://")):
             return resolve_location(self.endpoint.base, path)
         if path.startswith("/"):
@@ -252,9 +257,9 @@ class Repository:
         scopes: Sequence[str] = (),
         retry: bool = True,
     ) -> AsyncIterator[aiohttp.ClientResponse]:
-        """Send a request, with authorisation and retries; yield an answer of an expected status.
+        """Send a request with authorization and retries; yield the response.
 
-        Raises ErrorAnswer, Unreachable.
+        Raises ErrorResponse for a status not in `expect`, Unreachable and NoBasicCredentials.
         """
         exchange = _Exchange(
             method, path, dict(headers or {}), body, frozenset(expect), tuple(scopes)
@@ -297,7 +302,7 @@ class Repository:
         return await self._send(stack, exchange)
 
     async def _renew(self, seen: int) -> bool:
-        """Refresh cached challenges, once; return whether they changed since `seen`."""
+        """Refresh cached challenges, once; return whether they changed since `seen_renewals`."""
         async with self._renewing:
             if self._remembered:
                 self._remembered = False
@@ -364,12 +369,12 @@ class Repository:
         return _PATIENCE_S.get(method, SILENCE_S)
 
     def _is_own_url(self, url: str) -> bool:
-        """Return whether a URL is the registry's own, which alone gets our authorisation."""
+        """Return whether a URL belongs to the endpoint; only those get credentials."""
         return url.startswith(f"{self.endpoint.base}/")
 
 
 class _Exchange(Struct, frozen=True):
-    """One request as asked for, to be sent once or more."""
+    """The parameters of a request, which may be sent several times."""
 
     method: str
     path: str

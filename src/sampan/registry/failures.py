@@ -17,7 +17,7 @@ from sampan.errors import DataLoss, Internal
 from sampan.lib.web.bodies import read_up_to
 from sampan.lib.web.failures import describe_failure
 
-CAP_BYTES = 64 * 1024  # of an error body; the rest isn't read
+CAP_BYTES = 64 * 1024  # the rest isn't read
 PAUSE_S = 0.25  # before the second attempt; doubled for each further one
 MAX_PAUSE_S = 8.0
 MAX_RETRY_AFTER_S = 30.0
@@ -37,7 +37,7 @@ class ErrorItem(msgspec.Struct, frozen=True):
 
 
 class ErrorAnswer(Internal):
-    """The registry answered with an error status, and maybe when to ask again."""
+    """The registry responded with an error status, possibly with a Retry-After."""
 
     def __init__(
         self,
@@ -69,7 +69,7 @@ class Unreachable(Internal):
 
 
 class NoBasicCredentials(Internal):
-    """The registry wants a name and a password, and there are none."""
+    """The registry requires Basic authentication, and there are no credentials."""
 
     def __init__(self, *, method: str, url: str) -> None:
         super().__init__(f'{method.capitalize()} "{url}": no basic auth credentials')
@@ -119,7 +119,7 @@ async def read_error(response: aiohttp.ClientResponse) -> ErrorAnswer:
 
 
 def parse_retry_after(value: str) -> float | None:
-    """Parse a Retry-After header, seconds or a date, into seconds from now."""
+    """Parse a Retry-After header (seconds or a date) into a delay; None if invalid."""
     if value.isdecimal():
         return float(value)
     try:
@@ -138,7 +138,7 @@ def _find_denial(response: aiohttp.ClientResponse) -> str:
 
 
 def unreachable(method: str, url: str, error: BaseException) -> Unreachable:
-    """Name the cause as Go's net package does, because users search for those words."""
+    """Build an Unreachable worded like Go's net errors, which users search for."""
     return Unreachable(method=method, url=url, reason=describe_failure(error))
 
 

@@ -106,7 +106,7 @@ async def _read(
 
 
 def _parse_range(response: aiohttp.ClientResponse) -> tuple[int, int | None]:
-    """Return the offset of an answer's first byte, and the length of the whole if it is given."""
+    """Return the offset of a response's first byte, and the total length if it is known."""
     match = _CONTENT_RANGE.match(response.headers.get("Content-Range", ""))
     if response.status != 206 or match is None:  # the server ignored Range
         return 0, response.content_length

@@ -1,6 +1,6 @@
 """Parse registry credentials from request headers and from the `docker login` config file.
 
-Nothing is kept here: the engine holds no passwords, each request brings its own. Decoding is
+The engine stores no passwords: each request includes its credentials. Decoding is
 lenient (URL-safe or standard base64, padded or not) because clients differ; what can't be decoded
 counts as anonymous, as it does for Docker.
 """
@@ -28,7 +28,7 @@ class Credentials(msgspec.Struct, frozen=True):
     def anonymous(self) -> bool:
         return not (self.username or self.identity_token or self.registry_token)
 
-    def __repr__(self) -> str:  # never a secret in a log line
+    def __repr__(self) -> str:  # keeps secrets out of logs
         return f"Credentials(username={self.username!r}, server={self.server_address!r})"
 
 
@@ -53,7 +53,7 @@ def from_header(value: str | None) -> Credentials:
 
 
 def from_config_header(value: str | None) -> dict[str, Credentials]:
-    """Decode `X-Registry-Config` (build): registry host -> credentials."""
+    """Decode `X-Registry-Config` (build) into credentials by host; {} if it is invalid."""
     try:
         decoded = msgspec.json.decode(_decode_base64(value or ""), type=dict[str, _AuthConfig])
     except (ValueError, msgspec.MsgspecError):

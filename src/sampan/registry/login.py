@@ -7,7 +7,7 @@ from sampan.registry.failures import ErrorAnswer, Unreachable, read_error
 from sampan.registry.keychain import Credentials, parse_server
 from sampan.registry.settings import HUB_DOMAIN, RegistryEndpoint, list_endpoints
 
-_LOGIN_CLIENT = "docker"  # token servers know this one as the client that may have refresh tokens
+_LOGIN_CLIENT = "docker"  # token servers issue refresh tokens to this client ID
 
 
 class LoginRefused(Unauthenticated):

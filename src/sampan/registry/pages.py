@@ -17,7 +17,7 @@ from sampan.registry.transport import read_capped
 
 PAGE_ENTRIES = 1000
 MOST_PAGES = 10_000
-MOST_BYTES = 128 << 20  # of all pages of a list
+MOST_BYTES = 128 << 20  # total of all pages
 
 
 class ListPage(msgspec.Struct, frozen=True):
@@ -39,9 +39,10 @@ async def read_pages(
     scopes: Sequence[str] = (),
     known: Mapping[str, ListPage] | None = None,
 ) -> AsyncIterator[tuple[str, ListPage]]:
-    """Yield each page with its URL; `known` pages, by URL, are revalidated by ETag.
+    """Yield (URL, page) for each page; `cached_pages`, by URL, are revalidated by ETag.
 
-    Raises ErrorAnswer, Unreachable, and DataLoss or InvalidArgument for a list without an end.
+    Raises ErrorResponse and Unreachable; DataLoss for a cycle or too many pages, and
+    InvalidArgument beyond MAX_LIST_BYTES.
     """
     url = repository.url(path)
     left_bytes = MOST_BYTES
@@ -73,10 +74,10 @@ async def list_tags(
     known: Mapping[str, ListPage] | None = None,
     note: Callable[[str, ListPage], None] = lambda *_: None,
 ) -> list[str]:
-    """Return a repository's tags, and pass each page to `note`. Raises as `read_pages` does.
+    """Return a repository's tags, calling `on_page` per page. Raises as `read_pages` does.
 
-    A mirror may list only the tags that it has cached. So mirrors are only asked if the registry
-    itself is out of reach or refuses the name.
+    A mirror may list only its cached tags, so mirrors are queried only if the registry is
+    unreachable or rejects the request (other than with 429 or 5xx).
     """
     mirrors: list[Repository] = []
     try:
@@ -98,7 +99,7 @@ async def _read_tags(
     known: Mapping[str, ListPage] | None,
     note: Callable[[str, ListPage], None],
 ) -> list[str]:
-    """Read all pages of tags. A full page that names no next one is continued by `last`."""
+    """Read all pages of tags. After a full page without a next link, continue with `last`."""
     seen_tags: dict[str, None] = {}
     query = urlencode({"n": PAGE_ENTRIES})
     for _ in range(MOST_PAGES):

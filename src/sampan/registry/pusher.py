@@ -36,7 +36,7 @@ class NoUploadLocation(Internal):
 
 
 class BlobPusher:
-    """Pushes to one repository; `workers` read the disk."""
+    """Pushes blobs and manifests to one repository; disk reads run in `workers`."""
 
     def __init__(self, repository: Repository, workers: Workers) -> None:
         self._repository = repository
@@ -129,7 +129,7 @@ class BlobPusher:
     ) -> None:
         """Upload the blob in one session; delete the session on failure or cancellation."""
         location = await self._open_session()
-        failures: list[Exception] = []  # of the source: aiohttp would blame the connection
+        failures: list[Exception] = []  # aiohttp would report them as connection errors
 
         async def body() -> AsyncIterator[bytes]:
             yield b""  # sends the headers now: a proxy may close a connection that stays idle
@@ -184,7 +184,7 @@ class BlobPusher:
             pass
 
     async def _cancel(self, location: str) -> None:
-        """Delete an upload session, ignoring failures: registries clear old ones themselves."""
+        """Delete an upload session, ignoring failures: registries expire stale sessions."""
         with suppress(ErrorAnswer, Unreachable):
             async with self._repository.request(
                 "DELETE", location, expect=range(200, 500), retry=False

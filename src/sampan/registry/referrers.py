@@ -1,7 +1,7 @@
 """Referrers: the signatures, SBOMs and other manifests that have an image as their subject.
 
 Registries list them at `referrers/DIGEST`, in pages. Older registries have an index at the tag
-`sha256-...` instead, which clients keep themselves: see "Unavailable Referrers API" in the
+`sha256-...` instead, which clients maintain: see "Unavailable Referrers API" in the
 distribution specification. Two clients that add to it at once may lose an entry.
 """
 
@@ -43,7 +43,7 @@ async def list_referrers(repository: Repository, digest: str) -> Referrers:
         if error.status >= 500 and error.status != 501:
             raise
         return Referrers(await _read_listing(repository, digest), by_tag=True)
-    except msgspec.MsgspecError:  # some servers answer any path with an HTML page
+    except msgspec.MsgspecError:  # some servers respond to any path with an HTML page
         return Referrers(await _read_listing(repository, digest), by_tag=True)
     return Referrers(referrers)
 

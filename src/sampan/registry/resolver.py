@@ -64,7 +64,7 @@ class ManifestBlob(msgspec.Struct, frozen=True):
 
 
 class ResolvedManifest(msgspec.Struct, frozen=True):
-    """`top` is what the reference names (maybe an index), `manifest` one image of it."""
+    """`top` is the root manifest or index; `manifest` is the selected platform's."""
 
     reference: Reference
     repository: Repository
@@ -102,9 +102,11 @@ class ManifestResolver:
         without: Collection[str] = (),
         stored: FindStored | None = None,
     ) -> ResolvedManifest:
-        """Fetch the manifest that a reference means for a platform; `without` are failed mirrors.
+        """Fetch a reference's manifest for a platform, by default the host's.
 
-        Raises NotFound, Unreachable, ErrorAnswer.
+        `skip_mirrors` has the base URLs of failed mirrors. `find_stored` avoids fetching stored
+        manifests. Raises NotFound, Unreachable, ErrorResponse, and Unsupported for an artifact that
+        isn't an image.
         """
         failed = set(without)
         while True:
@@ -126,7 +128,10 @@ class ManifestResolver:
         without: Collection[str] = (),
         stored: FindStored | None = None,
     ) -> tuple[Repository, ManifestBlob]:
-        """Fetch the manifest or index that a reference names, and return it with its repository."""
+        """Fetch the manifest or index that a reference names, with its repository.
+
+        Skips mirrors that fail. Raises NotFound, Unreachable, ErrorResponse.
+        """
         target = reference.digest or reference.tag or "latest"
         failure: Exception | None = None
         candidates = self._registries.repositories(
@@ -166,7 +171,7 @@ class ManifestResolver:
         """Return all tags of a repository, sorted."""
         sources = self._registries.repositories(reference, credentials, actions=PULL)
         try:
-            return sorted(await list_tags(sources))  # older registries give them in any order
+            return sorted(await list_tags(sources))  # older registries don't sort
         except ErrorAnswer as error:
             raise translate(error, reference) from error
 
@@ -194,9 +199,9 @@ async def _select(
 
 
 async def ask_digest(repository: Repository, target: str, *, insist: bool = False) -> Digest | None:
-    """Resolve a tag or digest with HEAD; None if a GET is needed for the digest or the error.
+    """Resolve a tag or digest with HEAD; None if a GET is needed for the digest or error.
 
-    Raises Unreachable and authorization errors. With `insist`, error statuses are retried and
+    Raises Unreachable and authorization errors. With `strict`, error statuses are retried and
     raised, except those that mean HEAD is unsupported.
     """
     path = f"manifests/{target}"
@@ -242,7 +247,7 @@ async def fetch_small(
 
 
 def translate(error: ErrorAnswer, reference: Reference) -> Exception:
-    """Turn a registry's error into the one that Docker gives for this image."""
+    """Convert a registry error to Docker's error for this image; return others unchanged."""
     if reference.domain == DEFAULT_DOMAIN and error.status == 401:
         return PullDenied(reference=reference, error=error)
     if error.status == 403 or error.has("DENIED"):

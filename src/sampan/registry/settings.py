@@ -2,9 +2,9 @@
 
 A registry is named by the domain part of an image reference (`reg.example:5000`). `docker.io` is
 served by registry-1.docker.io, or by the host in `default`. Any registry may have mirrors: they are
-asked first, in order, only for pulls and without the user's credentials. A registry is *insecure*
-if it is on loopback or named in the settings (host, host:port, or a CIDR that holds its address):
-then its certificate isn't checked, and plain HTTP is tried if TLS doesn't answer.
+tried first, in order, only for pulls and without the user's credentials. A registry is *insecure*
+if it is on loopback or named in the settings (host, host:port, or a CIDR that contains its
+address): then its certificate isn't verified, and plain HTTP is tried if TLS fails.
 
 Certificates are read from Docker's layout:
 
@@ -43,14 +43,14 @@ class RegistrySettings(Struct, frozen=True):
     mirrors_of: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
     default: str = ""
     certs_dir: Path = Path("/etc/docker/certs.d")
-    max_downloads: int = 3  # layers of one pull at once, dockerd's default
+    max_downloads: int = 3  # concurrent layers per pull, dockerd's default
     max_uploads: int = 5
-    max_attempts: int = 5  # of one request or blob, dockerd's default for downloads
+    max_attempts: int = 5  # per request or blob, dockerd's default for downloads
     proxies: Proxies = field(default_factory=Proxies)
 
 
 class RegistryEndpoint(Struct, frozen=True):
-    """One base URL to try: `https://host[:port]`, without a slash at the end."""
+    """One base URL to try: `https://host[:port]`, without a trailing slash."""
 
     base: str
     host: str

@@ -21,7 +21,7 @@ Work = Callable[[Watch[Progress], AsyncExitStack], Awaitable[Result]]
 
 
 class SharedTransfer(Generic[Progress, Result]):
-    """One piece of work and its waiters; made by `Transfers.join` only."""
+    """One transfer and its waiters; created only by `Transfers.join`."""
 
     def __init__(self) -> None:
         self.held = AsyncExitStack()
@@ -34,7 +34,7 @@ class SharedTransfer(Generic[Progress, Result]):
         async def run() -> Result:
             return await work(self.publish, self.held)
 
-        self._task = asyncio.create_task(run())  # awaited by `stop`, by the last user
+        self._task = asyncio.create_task(run())  # the last user awaits it in `stop`
 
     @property
     def done(self) -> bool:
@@ -55,12 +55,12 @@ class SharedTransfer(Generic[Progress, Result]):
         self._watchers.remove(watcher)
 
     async def result(self) -> Result:
-        """Wait for the end; being cancelled here doesn't cancel the work."""
+        """Wait for the transfer's result; cancelling the wait doesn't cancel the transfer."""
         assert self._task is not None
         return await shield(self._task)
 
     async def stop(self) -> None:
-        """Cancel the work, wait for its end, and release the resources that it holds."""
+        """Cancel the transfer, wait for it, and release its resources."""
         assert self._task is not None
         self._task.cancel()
         with suppress(asyncio.CancelledError, Exception):  # waiters already got the error
@@ -69,7 +69,7 @@ class SharedTransfer(Generic[Progress, Result]):
 
 
 class Transfers(Generic[Progress, Result]):
-    """The transfers under way, by key. Used on one event loop."""
+    """The running transfers, by key. Used on one event loop."""
 
     def __init__(self) -> None:
         self._active: dict[str, SharedTransfer[Progress, Result]] = {}
@@ -78,7 +78,10 @@ class Transfers(Generic[Progress, Result]):
     async def join(
         self, key: str, work: Work[Progress, Result], watcher: Watch[Progress]
     ) -> AsyncIterator[SharedTransfer[Progress, Result]]:
-        """Start the work for `key` or join it; its resources stay held until all have left."""
+        """Start the transfer for `key`, or join the running one.
+
+        The last caller to leave the block cancels the transfer and releases its resources.
+        """
         transfer = self._active.get(key)
         if transfer is None or transfer.done:
             transfer = SharedTransfer()

@@ -31,7 +31,7 @@ from sampan.registry.settings import LOOPBACK, RegistrySettings, is_insecure, is
 
 CONNECT_S = 30.0
 SILENCE_S = 60.0  # read timeout within a response, and the default before it
-CONNECTIONS = 64  # to one host at once
+CONNECTIONS = 64  # at the same time
 _KEEP_METHOD = frozenset({307, 308})  # other redirects are followed only for GET and HEAD
 
 # A replayable body: bytes, or a function that reopens the stream.
@@ -52,7 +52,7 @@ class GuardedResolver(AbstractResolver):
         self._networks: dict[str, Sequence[str]] = {}
 
     async def trust(self, name: str, networks: Sequence[str]) -> bool:
-        """Return whether `name` has an address in `networks`; if so, allow it no others."""
+        """Pin `name` to `networks` if it has an address there; return whether it has."""
         try:
             addresses = await self._open().resolve(name, 0, socket.AF_UNSPEC)
         except OSError:
@@ -85,14 +85,14 @@ class GuardedResolver(AbstractResolver):
             self._inner = None
 
     def _open(self) -> AbstractResolver:
-        """Return the machine's resolver, made at first use since it belongs to the running loop."""
+        """Return the system resolver, created lazily because it binds to the running loop."""
         if self._inner is None:
             self._inner = DefaultResolver()
         return self._inner
 
 
 class _Sending(Struct, frozen=True):
-    """A request for each address of a redirect; other origins don't get its Authorization."""
+    """A request that is resent for each redirect, without Authorization for other origins."""
 
     method: str
     headers: dict[str, str]
@@ -102,7 +102,7 @@ class _Sending(Struct, frozen=True):
 
 
 class Transport:
-    """Lives as long as the daemon; used on one event loop. `close` ends all connections."""
+    """The daemon's HTTP client for registries; used on one event loop."""
 
     def __init__(self, settings: RegistrySettings) -> None:
         self.settings = settings
@@ -118,9 +118,10 @@ class Transport:
         self._resolver.forget()
 
     async def learn_insecure(self, host: str) -> bool:
-        """Make a host insecure if its address is in an insecure network; return whether it did.
+        """Mark a host as insecure if it resolves into an insecure network.
 
-        It costs a name look-up, so ask only after TLS has failed. Behind a proxy it returns False.
+        Returns whether the settings changed, which is never the case behind a proxy. This costs a
+        DNS lookup, so call it only after TLS has failed.
         """
         name, _ = split_port(host)
         settings = self.settings
@@ -231,7 +232,7 @@ class Transport:
     def _open(self) -> aiohttp.ClientSession:
         """Return the HTTP session, creating it on first use."""
         if self._session is None:
-            # no limit for all hosts together: those that stall would use it up
+            # No total limit, because stalled hosts would exhaust it.
             self._connector = aiohttp.TCPConnector(
                 limit=0, limit_per_host=CONNECTIONS, resolver=self._resolver
             )
@@ -253,15 +254,18 @@ class Transport:
 
 
 def _expect_body(response: aiohttp.ClientResponse) -> None:
-    """Shorten the read timeout once an answer has begun."""
-    connection = response.connection  # None when the whole answer is here
+    """Set the read timeout to READ_TIMEOUT_S once the response headers have arrived."""
+    connection = response.connection  # None if the response is already complete
     if connection is not None and connection.protocol is not None:
         connection.protocol.read_timeout = SILENCE_S
         connection.protocol.start_timeout()
 
 
 async def read_capped(response: aiohttp.ClientResponse, limit: int) -> bytes:
-    """Read a whole answer, unpacked. Raises InvalidArgument beyond `limit` bytes, Unreachable."""
+    """Read and decode a whole response body.
+
+    Raises InvalidArgument beyond `limit` bytes, and Unreachable.
+    """
     parts: list[bytes] = []
     size = 0
     try:
@@ -276,7 +280,7 @@ async def read_capped(response: aiohttp.ClientResponse, limit: int) -> bytes:
 
 
 def resolve_location(url: str, location: str) -> str:
-    """Return the absolute URL that a Location header of an answer to `url` means."""
+    """Resolve a response's Location header against the request's `url`."""
     target = parse_url(url).join(parse_url(location))
     if is_same_origin(target, own := parse_url(url)):  # keep our spelling, which certs.d uses
         return f"{url.partition('/')[0]}//{own.raw_authority}{target.raw_path_qs}"

@@ -41,7 +41,7 @@ class GrpcExchange(Protocol):
     async def send(self, *messages: bytes) -> None: ...
 
     async def finish(self) -> None:
-        """Tell the other side that no more messages follow."""
+        """Half-close the call: no more messages will be sent."""
         ...
 
     async def receive(self) -> bytes | None:
@@ -50,7 +50,7 @@ class GrpcExchange(Protocol):
 
 
 class GrpcCaller(Protocol):
-    """The services at the other end of a connection."""
+    """A client for the peer's services."""
 
     def supports(self, method: str) -> bool: ...
 

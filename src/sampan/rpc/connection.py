@@ -42,7 +42,7 @@ log = logging.getLogger(__name__)
 
 Handler = Callable[[GrpcStream], Awaitable[None]]
 
-Unexpected = Callable[[Exception, str], SampanError]  # with the path of the method
+Unexpected = Callable[[Exception, str], SampanError]  # gets the method's path
 
 SWITCH = b"HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: h2c\r\n\r\n"
 CONTENT_TYPE = "application/grpc"
@@ -144,7 +144,7 @@ class GrpcConnection(asyncio.Protocol):
     def close(self) -> None:
         self._transport.close()
 
-    # --- calls to the other side ------------------------------------------------------------
+    # --- outgoing calls ---------------------------------------------------------------------
 
     @asynccontextmanager
     async def call(self, method: str, metadata: Metadata = ()) -> AsyncIterator[GrpcStream]:
@@ -169,7 +169,7 @@ class GrpcConnection(asyncio.Protocol):
             self._drop(stream_id)
             self._reset(stream_id)
 
-    # --- what streams need ------------------------------------------------------------------
+    # --- called by streams ------------------------------------------------------------------
 
     async def wait_for_window(self, stream_id: int) -> int:
         """Wait until the stream may send, and return how many bytes fit in one frame.
@@ -244,7 +244,7 @@ class GrpcConnection(asyncio.Protocol):
     def resume_writing(self) -> None:
         self._writable.set()
 
-    # --- inside -----------------------------------------------------------------------------
+    # --- internals --------------------------------------------------------------------------
 
     def _on_event(self, event: Event) -> None:
         match event:
@@ -301,7 +301,7 @@ class GrpcConnection(asyncio.Protocol):
         self._drop(stream_id)
 
     def _drop(self, stream_id: int) -> None:
-        """Remove the stream, and give back the flow-control credit that it still owes."""
+        """Remove the stream, and acknowledge its remaining bytes for flow control."""
         self._streams.pop(stream_id).settle()
         self._flush(self._inflow.forget(stream_id))
 
@@ -330,7 +330,7 @@ class GrpcConnection(asyncio.Protocol):
             await work
         except SampanError as error:
             return make_status(error)
-        except Exception as error:  # noqa: BLE001 - the boundary of a call: `unexpected` logs it
+        except Exception as error:  # noqa: BLE001 - `on_unexpected` logs it
             return make_status(self._unexpected(error, path))
         return Status(Code.OK)
 

@@ -52,9 +52,10 @@ class ReceiverSink(Protocol):
     """The destination of the files that a `FileReceiver` gets."""
 
     def recall(self, said: bytes, /) -> bool:
-        """Return whether the entry in this message is known already, with its content.
+        """Return whether the entry in this raw STAT message is cached, with its content.
 
-        If it isn't, `announce` is called for it. Entries come in order.
+        Called for every message, in order. For an entry that isn't cached, `announce` is called
+        next.
         """
         ...
 
@@ -67,7 +68,7 @@ class ReceiverSink(Protocol):
 
 
 class FileSender:
-    """Sends a tree of files. `content` yields a file's bytes; `piece` awaits the next of them."""
+    """Sends a file tree. `iter_content` yields a file's chunks; `read_chunk` awaits one."""
 
     def __init__(
         self,
@@ -104,6 +105,7 @@ class FileSender:
             reading.cancel()
             await asyncio.wait([reading])
             if not reading.cancelled():
+                # Retrieve the exception, so that asyncio doesn't log it.
                 reading.exception()
 
     async def _read(self) -> None:
@@ -130,7 +132,7 @@ class FileSender:
         await self._send(Packet(PacketType.DATA, ID=index), may_wait=not self._wanted.empty())
 
     async def _send(self, packet: Packet, *, may_wait: bool = True) -> None:
-        """Send a packet, or keep it for one write with those that follow."""
+        """Send a packet, or with `may_buffer`, batch it with those that follow."""
         self._gathered.append(message := encode(packet))
         self._gathered_bytes += len(message)
         if not may_wait or self._gathered_bytes >= _GATHERED_BYTES:
@@ -159,7 +161,7 @@ class FileReceiver:
             await asyncio.wait([sending])
 
     async def _send(self) -> None:
-        """Send the queued packets, all that wait in one write, until None is queued."""
+        """Send the queued packets in batches, until None is queued."""
         while True:
             packets = [await self._outgoing.get()]
             packets += [self._outgoing.get_nowait() for _ in range(self._outgoing.qsize())]

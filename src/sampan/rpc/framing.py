@@ -1,4 +1,4 @@
-"""gRPC's own layer above HTTP/2: message frames and how a status travels in trailers.
+"""gRPC framing on top of HTTP/2: length-prefixed messages, and the status in trailers.
 
 A message is a byte (0: not compressed), its length in four bytes, and the body; a DATA frame may
 hold several messages or a part of one. The message of a status is percent-encoded, its details are
@@ -34,7 +34,7 @@ def frame(message: bytes) -> bytes:
 
 
 class Deframer:
-    """Collects DATA into messages."""
+    """Reassembles gRPC messages from DATA frames."""
 
     def __init__(self) -> None:
         self._buffer = bytearray()

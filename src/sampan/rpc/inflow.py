@@ -22,9 +22,9 @@ class FlowControlExceeded(InvalidArgument):
 
 
 class Inflow:
-    """Splits the incoming bytes of one connection. `begin_bytes` come before the first frame.
+    """Splits the incoming bytes of one connection; `preface_bytes` precede the frames.
 
-    The other side may send `frame_bytes` in one frame, and `window_bytes` unacknowledged.
+    The peer may send `max_frame_bytes` in one frame, and `window_bytes` unacknowledged.
     """
 
     def __init__(self, *, begin_bytes: int, frame_bytes: int, window_bytes: int) -> None:
@@ -39,7 +39,7 @@ class Inflow:
         data = self._rest + data if self._rest else data
         self._rest = b""
         end = len(data)
-        start = 0  # of what h2 gets next
+        start = 0  # start of the bytes not yet passed to h2
         at = min(self._begin_bytes, end)
         self._begin_bytes -= at
         while end - at >= _HEAD_BYTES:

@@ -1,8 +1,8 @@
-"""Tunnels HTTP/2 over transports other than sockets.
+"""Tunnel HTTP/2 over transports other than sockets.
 
-Nested    buildx -- /grpc -- Control.Session -- BytesMessage ... -- HTTP/2 -- the client's own
-          services: how BuildKit's clients open sessions without an HTTP/1.1 request to upgrade
-Piped     a program's standard input and output: how frontends in containers call the engine
+- `GrpcTunnel` carries the client's services in the BytesMessages of a Control.Session call on
+  /grpc. BuildKit clients such as buildx open sessions this way, without an HTTP/1.1 upgrade.
+- `PipeTunnel` uses a process's stdin and stdout. Frontends in containers call the engine this way.
 """
 
 import asyncio
@@ -13,7 +13,7 @@ from sampan.rpc.calls import GrpcExchange
 from sampan.wire.buildkit.common import BytesMessage
 from sampan.wire.buildkit.protobuf import decode, encode
 
-HIGH_BYTES = 4 << 20  # more than this waiting to be sent pauses the protocol
+HIGH_BYTES = 4 << 20  # a longer send queue pauses the protocol
 _PIECE_BYTES = 1 << 20
 
 
@@ -25,7 +25,7 @@ class Tunnel:
         self.gone: asyncio.Future[None] = asyncio.get_running_loop().create_future()
 
     def take_over(self, protocol: asyncio.Protocol) -> tuple[asyncio.Transport, bytes, bool]:
-        """Give `protocol` a new transport; return it, no early bytes, and "not ended"."""
+        """Attach `protocol` to a new transport; return (transport, b"", False)."""
         self._transport = _Transport(protocol)
         return self._transport, b"", False
 

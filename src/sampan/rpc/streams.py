@@ -15,7 +15,7 @@ from sampan.rpc.framing import BadFrame, Deframer, Headers, frame, read_trailers
 from sampan.wire.buildkit.common import Code, Status
 
 WAITING_BYTES = 1 << 20  # unread backlog at which acknowledgements stop
-OWED_BYTES = 256 << 10  # acknowledged in one go; a small part of the window
+OWED_BYTES = 256 << 10  # acknowledged in one batch; a small part of the window
 
 
 class StreamLink(Protocol):
@@ -132,8 +132,8 @@ class GrpcStream:
             rest = rest[size:]
 
     async def finish(self) -> None:
-        """End this side's sending, unless the call is already over."""
-        if not self.over:  # a server that has answered may have closed our side too
+        """Half-close the stream, unless the call is already finished."""
+        if not self.over:  # a server that has responded may have closed our side too
             self._link.write_data(self.id, b"", end=True)
 
     def _check_writable(self) -> None:
@@ -144,6 +144,6 @@ class GrpcStream:
             raise CallFailed(self._status) if self._status.code else SessionLost()
 
     def _acknowledge(self) -> None:
-        """Give back flow-control credit once enough is owed and few bytes wait unread."""
+        """Return flow-control credit if enough is due and the unread backlog is small."""
         if self._unacknowledged >= OWED_BYTES and self._waiting_bytes < WAITING_BYTES:
             self.settle()

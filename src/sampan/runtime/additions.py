@@ -22,10 +22,11 @@ class SpecAdditions(Collaborator, kw_only=True):
     _features: dict[str, dict[str, Any]] = field(default_factory=dict)
 
     def apply(self, spec: dict[str, Any], host: HostSettings, taken: Container[str]) -> None:
-        """Change `spec` in place; `taken` has the destinations of the container's own mounts.
+        """Add a time namespace, if supported, and the requested CDI devices to `spec`.
 
-        Raises Internal for an unresolvable CDI device, and Unsupported if the runtime cannot move a
-        device's network interface.
+        `mount_destinations` are those of the container's own mounts. Raises Internal for an
+        unresolvable CDI device, and Unsupported if the runtime cannot move a device's network
+        interface.
         """
         linux = spec["linux"]
         is_confined = "uidMappings" in linux or read_privileges().ids is not None
@@ -62,7 +63,7 @@ class SpecAdditions(Collaborator, kw_only=True):
         return sorted(catalogue.devices), [f"WARNING: CDI: {fault}" for fault in catalogue.faults]
 
     def _get_features(self, host: HostSettings) -> dict[str, Any]:
-        """Return what the container's runtime supports on Linux; each runtime is asked once."""
+        """Return the Linux features of the container's runtime, cached per runtime."""
         path = self.runtimes.get(host.Runtime).path
         if path not in self._features:
             self._features[path] = read_features(path)

@@ -2,8 +2,8 @@
 
 The first migration after an idle period waits 5 to 15 ms for an RCU grace period
 (cgroup_threadgroup_rwsem). For about 15 ms afterwards, migrations take microseconds. An OCI runtime
-makes up to a dozen per container and exec. From the first sign of a start (a client's ping) until
-the runtime finishes, the daemon therefore keeps rejoining its own cgroup, only for this side
+performs up to a dozen per container and exec. From the first sign of a start (a client's ping)
+until the runtime finishes, the daemon therefore keeps rejoining its own cgroup, only for this side
 effect.
 """
 
@@ -35,7 +35,7 @@ class GroupWarmth:
         self._runtimes = 0
 
     def expect_moves(self) -> None:
-        """Keep moves between cgroups quick for the next `EXPECTED_S`."""
+        """Keep cgroup migrations fast for the next `WARM_PERIOD_S`."""
         if self._procs_file is None:
             return
         with self._lock:
@@ -46,7 +46,7 @@ class GroupWarmth:
 
     @contextmanager
     def keep_warm(self) -> Iterator[None]:
-        """Keep moves between cgroups quick during the block, for `LONGEST_S` at most."""
+        """Keep cgroup migrations fast during the block, for at most `MAX_WARM_S`."""
         self._runtimes += 1
         self.expect_moves()
         try:
@@ -60,12 +60,13 @@ class GroupWarmth:
         self._thread.shutdown()
 
     def _keep(self, procs_file: Path) -> None:
-        """Rejoin our own cgroup repeatedly while needed, which keeps other moves quick."""
+        """Rejoin our own cgroup repeatedly while needed, which keeps other migrations fast."""
         while self._is_still_needed():
             rejoin(procs_file)
             time.sleep(REST_S)
 
     def _is_still_needed(self) -> bool:
+        """Return whether the thread must continue; if not, mark it as stopped."""
         with self._lock:
             more_s = LONGEST_S if self._runtimes else 0
             self._is_kept = time.monotonic() < self._until_s + more_s

@@ -44,7 +44,7 @@ def extract_cause(text: str, command: str) -> str:
             return f'exec: "{name}": stat {name}: no such file or directory'
         return f'exec: "{name}": executable file not found in $PATH'
     if _NOT_ALLOWED.search(last):
-        if not command:  # crun 1.8 takes a directory of $PATH for it
+        if not command:  # crun 1.8 resolves an empty command to a $PATH directory
             return 'exec: "": executable file not found in $PATH'
         return f'exec: "{command}": permission denied'
     cause = _RUNC_PREFIX.sub("", _ERRNO.sub(lambda match: match[0].lower(), last))

@@ -1,4 +1,4 @@
-"""Start the log sender (logs/sender.py) when it is first needed, and again when it has died."""
+"""Start the log sender (logs/sender.py) when it is first needed, and restart it if it dies."""
 
 import asyncio
 import logging
@@ -17,7 +17,7 @@ log = logging.getLogger(__name__)
 
 
 class LogSenderProcess:
-    """The daemon's side of the sender for the queues in `root`; it joins the control `groups`."""
+    """Supervises the sender of the queues in `root`, which joins the given cgroups."""
 
     def __init__(self, root: Path, groups: Sequence[Path]) -> None:
         self.root = root
@@ -53,7 +53,7 @@ class LogSenderProcess:
             await asyncio.sleep(RESTART_S)
 
     async def _run_once(self) -> None:
-        """Start a sender and log its reports until it ends."""
+        """Start a sender and log its reports until it exits."""
         ours, theirs = socket.socketpair()
         with ours, theirs:
             pid = os.posix_spawn(  # noqa: ASYNC221 - returns at once

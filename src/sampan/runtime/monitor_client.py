@@ -39,9 +39,9 @@ _CREDENTIALS = struct.Struct("3i")  # struct ucred: pid, uid, gid
 
 
 class Zygote:
-    """The daemon's handle of the process that forks monitors; a dead or stuck zygote is replaced.
+    """The daemon's handle for the process that forks monitors; replaced if dead or stuck.
 
-    `groups` are the `cgroup.procs` of the cgroups that it and the monitors join.
+    `procs_files` are the `cgroup.procs` files of the cgroups that it and the monitors join.
     """
 
     def __init__(self, groups: Sequence[Path] = ()) -> None:
@@ -87,7 +87,7 @@ class Zygote:
                 process.wait()
 
     def _let_go(self) -> None:
-        """Close the zygote's channel: it serves the requests that it has, and ends."""
+        """Close the zygote's channel, so that it serves its pending requests and exits."""
         if self._channel is not None:
             self._channel.close()
         known = filter(None, (*self._replaced, self._process))
@@ -139,8 +139,11 @@ def _open_address(state_dir: Path) -> Iterator[str]:
 
 
 def share_answer(state_dir: Path, udp: socket.socket, answer: bytes) -> None:
-    """Give the monitor a DNS answer to repeat on `udp` after this process's end. Never waits."""
-    with suppress(OSError), ExitStack() as stack:  # it is gone, busy, or of an older version
+    """Give the monitor a DNS response to serve on `udp` after this process exits.
+
+    Never blocks, and ignores errors.
+    """
+    with suppress(OSError), ExitStack() as stack:  # the monitor is gone, busy or too old
         sock = stack.enter_context(socket.socket(socket.AF_UNIX))
         sock.setblocking(False)
         sock.connect(stack.enter_context(_open_address(state_dir)))
@@ -167,7 +170,7 @@ async def connect(state_dir: Path) -> socket.socket:
 
 
 async def request_line(sock: socket.socket, request: dict[str, Any]) -> dict[str, Any]:
-    """Open a raw connection: send the first line, return the answer line.
+    """Send the first line of a raw connection, and return the decoded response line.
 
     Raises MonitorGone and MonitorTimeout.
     """

@@ -20,11 +20,11 @@ log = logging.getLogger(__name__)
 
 
 class MonitorRefused(Conflict):
-    """The monitor answered a request with an error."""
+    """The monitor replied to a request with an error."""
 
 
 class MonitorGone(Unavailable):
-    """The connection to a monitor ended before the answer."""
+    """The connection to a monitor closed before the response."""
 
 
 class MonitorTimeout(Unavailable):
@@ -55,7 +55,7 @@ class ControlConnection(asyncio.Protocol):
         self.closing = False
         self._speaks = asyncio.Event()
         self._speaks.set()
-        self._given_up: dict[int, str] = {}  # requests that nobody waits for any more
+        self._given_up: dict[int, str] = {}  # cancelled requests: serial -> op
 
     async def open(self, sock: socket.socket, *, greet: bool = False) -> None:
         """Take over the socket. Set `greet` if it comes from `connect`, not from the zygote."""
@@ -144,7 +144,7 @@ class ControlConnection(asyncio.Protocol):
             del self._received[: end + 1]
             try:
                 self._dispatch(json.loads(line))
-            except Exception:  # or the connection would end, and the container with it
+            except Exception:  # raising would close the connection and stop the container
                 log.exception("a monitor's message wasn't understood")
 
     def connection_lost(self, error: Exception | None) -> None:
@@ -156,7 +156,7 @@ class ControlConnection(asyncio.Protocol):
         self._on_lost()
 
     def _dispatch(self, message: dict[str, Any]) -> None:
-        """Pass on an event or an answer; undo a pause whose caller has given up."""
+        """Deliver an event or a response; undo a pause whose caller was cancelled."""
         if "event" in message:
             self._on_event(message)
             return

@@ -1,11 +1,11 @@
 """The mount points and marker files that every container's root file system gets.
 
 Before it mounts /proc or binds /etc/hosts, the OCI runtime creates the directory or an empty file
-if the image has none. `create_placeholders` makes some of them itself, with Docker's modes, and two
-that programs look for: /.dockerenv (am I in a container?) and /etc/mtab (what is mounted?). All of
-them end up in the container's writable layer, where they would show in `diff` and in images made
-from it. Docker keeps them in a layer of their own; we name them here and the readers of a writable
-layer leave them out.
+if the image has none. `create_placeholders` creates some of them itself, with Docker's modes, and
+two that programs look for: /.dockerenv (am I in a container?) and /etc/mtab (what is mounted?). All
+of them end up in the container's writable layer, where they would show in `diff` and in images made
+from it. Docker keeps them in a separate init layer; we list them here, and readers of a writable
+layer exclude them.
 
 /dev, /proc and /sys must be real directories. crun before 1.28 follows a symlink at /dev from the
 host's root and creates its devices there (CVE-2026-47766); it refuses one at /proc or /sys.
@@ -127,7 +127,7 @@ def find_placeholders(upper: Path, lowers: Sequence[Path]) -> frozenset[str]:
 def _is_idle_directory(
     upper: Path, lowers: Sequence[Path], path: str, placeholders: set[str]
 ) -> bool:
-    """Return whether the upper layer's directory only holds the placeholders in `placeholders`."""
+    """Return whether an upper directory exists only as a mount point or for `placeholders`."""
     here = _lstat(upper / path)
     if here is None or not stat.S_ISDIR(here.st_mode):
         return False

@@ -89,8 +89,8 @@ def decide_at_daemon_start(
 ) -> RestartDecision:
     """Decide whether to start a stopped container when the daemon comes up.
 
-    `always` starts again even after a manual stop, `unless-stopped` doesn't; `on-failure` only
-    what failed (a reboot counts as that: the container was running and has no exit of its own).
+    `always` restarts even after a manual stop, but `unless-stopped` doesn't. `on-failure` restarts
+    only a container that failed, or that was still running, as before a reboot.
     """
     match policy.Name:
         case "always":

@@ -80,7 +80,7 @@ def _is_member(pid: int, netns: Path) -> bool:
     root = Path(f"/proc/{pid}/root")
     try:
         return root.samefile("/") and namespaces.is_netns(root / netns.relative_to("/"))
-    except OSError:  # somebody else's, or gone
+    except OSError:  # another user's process, or it has exited
         return False
 
 
@@ -136,9 +136,10 @@ def find_delegated_groups() -> list[Path]:
 
 
 def _ask_for_scope() -> None:
-    """Have the account's systemd, if one runs, move this process out of its login session.
+    """Ask the user's systemd, if it runs, to move this process into a delegated scope.
 
-    Only the groups below that systemd are the account's own.
+    Only the cgroups below that systemd instance belong to the account; a login session's does not.
+    Failures are ignored.
     """
     busctl = shutil.which("busctl")
     if busctl is None or CgroupLayout.detect().version is not CgroupVersion.V2:
@@ -149,7 +150,7 @@ def _ask_for_scope() -> None:
     with suppress(subprocess.SubprocessError):
         subprocess.run([busctl, *call], env=own, capture_output=True, timeout=_ANSWER_S, check=True)
         deadline = time.monotonic() + _ANSWER_S
-        while not find_delegated_groups() and time.monotonic() < deadline:  # a job does the move
+        while not find_delegated_groups() and time.monotonic() < deadline:  # a systemd job moves us
             time.sleep(0.01)
 
 
@@ -160,7 +161,7 @@ def mount_delegated_group() -> None:
     """
     mounts.unmount(ROOT, lazy=True)  # an earlier daemon's; the host's own is locked
     groups = find_delegated_groups()
-    if len(groups) == 1:  # a group with processes can't pass controllers on
+    if len(groups) == 1:  # a cgroup with processes can't delegate controllers
         (groups[0] / "daemon").mkdir(exist_ok=True)
         (groups[0] / "daemon/cgroup.procs").write_text("0")
     if groups:

@@ -27,7 +27,7 @@ from sampan.linux import scopes
 
 CALL_S = 20.0
 CONTAINERD_NAMES = ("io.containerd.runc.v2", "io.containerd.runtime.v1.linux")
-BUILT_IN = ("crun", "runc", *CONTAINERD_NAMES)  # what needs no configuration
+BUILT_IN = ("crun", "runc", *CONTAINERD_NAMES)  # these need no configuration
 
 log = logging.getLogger(__name__)
 
@@ -89,7 +89,10 @@ class Runtimes:
         return {**current, **self._runtimes}
 
     def fall_back_from_crun(self, why: str) -> None:
-        """Prefer runc if crun is the default, and note for `info` why crun can't run here."""
+        """Record why crun can't run here; if it is the default, switch to runc if installed.
+
+        A switch is logged, and described in `fallback_notice` for `info`.
+        """
         self._crun_fails = why
         if self.default == "crun" and "runc" in self._runtimes:
             self.default = "runc"
@@ -108,7 +111,7 @@ class RuntimeProgram:
     def __init__(
         self, path: str, args: tuple[str, ...], root: Path, workers: Workers, *, group: str = ""
     ) -> None:
-        """Build the command line; `group` is the container's cgroup, which may need systemd."""
+        """Build the command line; the container's `cgroup` may need the systemd driver."""
         self.name = Path(path).name
         by_systemd = [scopes.RUNTIME_FLAG] if scopes.is_scope(group) else []
         self.argv = [path, *args, *by_systemd, "--root", str(root / self.name)]
@@ -142,13 +145,13 @@ def read_version(path: str) -> str:
 
 
 def has_systemd_support(path: str) -> bool:
-    """Return whether the runtime can have systemd make cgroups; crun may be built without that."""
+    """Return whether the runtime has the systemd cgroup driver; crun may be built without."""
     said = _ask(path, "--version")
     return not said.startswith("crun ") or "+SYSTEMD" in said.split()
 
 
 def read_features(path: str) -> dict[str, Any]:
-    """Return the Linux part of a runtime's features; nothing if it is too old to list them."""
+    """Return the Linux part of a runtime's features; {} if it is too old to list them."""
     try:
         features = json.loads(_ask(path, "features"))
         if "run.oci.crun.version" in features.get("annotations", ()):  # crun omits "time"

@@ -30,11 +30,14 @@ class SealedPrograms:
         self._kept: dict[str, tuple[tuple[int, ...], int | None]] = {}
 
     def descriptor(self, path: str) -> int | None:
-        """Return the descriptor of a sealed copy of crun; None for others or on failure."""
+        """Return the cached descriptor of a sealed copy of crun; the cache owns it.
+
+        Returns None for other runtimes, with SELinux, or on failure.
+        """
         if not Path(path).name.startswith("crun"):  # others may need files next to their binary
             return None
         try:
-            file_stat = os.stat(path)  # noqa: PTH116 - one of its numbers each
+            file_stat = os.stat(path)  # noqa: PTH116 - `path` is a str
         except OSError:
             return None
         state = (file_stat.st_dev, file_stat.st_ino, file_stat.st_size, file_stat.st_mtime_ns)
@@ -66,7 +69,7 @@ def _seal(path: str) -> int | None:
     try:
         write_all(writable, program)
         fcntl.fcntl(writable, libc.F_ADD_SEALS, libc.ALL_SEALS)
-        # what is open for writing can't be executed, sealed or not
+        # A file that is open for writing can't be executed, even if it is sealed.
         return os.open(f"/proc/self/fd/{writable}", os.O_RDONLY | os.O_CLOEXEC)
     except OSError:
         return None

@@ -34,7 +34,7 @@ def derive(
     removing: bool,
     dead: bool,
 ) -> ContainerState:
-    """Return a container's state from the facts of its record."""
+    """Return a container's state from the fields of its record."""
     if dead:
         return ContainerState.DEAD
     if removing:

@@ -1,7 +1,7 @@
 """The byte stream between one client and a process: output one way, stdin the other.
 
-Straight socket calls, no transport: a failing write must not discard output that hasn't been read
-yet, and nothing is buffered here (the monitor holds the bounded queue).
+It uses socket calls directly, not an asyncio transport: a failing write must not discard output
+that hasn't been read yet, and nothing is buffered here (the monitor holds the bounded queue).
 """
 
 import asyncio
@@ -34,7 +34,7 @@ class TaskStream:
                 self._sock.close()
 
     async def write(self, data: bytes) -> None:
-        """Write to stdin, waiting for room; drop the data if the process is gone."""
+        """Write to stdin, with backpressure; drop the data if the process is gone."""
         if not self._closed:
             with contextlib.suppress(OSError):
                 await asyncio.get_running_loop().sock_sendall(self._sock, data)

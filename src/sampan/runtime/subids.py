@@ -1,12 +1,12 @@
 """`userns-remap`: map container users to subordinate IDs on the host.
 
-    default                      the user dockremap, made with ranges of its own if it isn't there
+    default                      the user dockremap, created with its own ranges if it is missing
     USER | UID [:GROUP | :GID]   the ranges of this user in /etc/subuid and /etc/subgid
     100000-165535                these users and groups; no files needed
 
-A user may have several ranges, under its name or its number: one continues the other, in the order
-of the file. Groups are looked up for the user, too, and for the GROUP if the user has none. `root`
-asks for no mapping at all, as with dockerd.
+A user may have several ranges, under its name or its number: they are concatenated in file order.
+Groups are looked up for the user, too, and for the GROUP if the user has none. `root` disables the
+mapping, as with dockerd.
 """
 
 import grp
@@ -23,12 +23,12 @@ from sampan.linux.idmap import IdMap, IdRange
 ETC = Path("/etc")
 DEFAULT = "default"
 DEFAULT_USER = "dockremap"
-USUAL_COUNT = 65536  # what images use: nobody is 65534
+USUAL_COUNT = 65536  # images need this many: the user nobody is 65534
 FIRST = 100000
 _RANGE = re.compile(r"([0-9]{1,10})-([0-9]{1,10})")
 _LAST = 2**32 - 2
 
-MakeUser = Callable[[str], None]  # a system user of that name
+MakeUser = Callable[[str], None]  # creates a system user of that name
 
 
 class NoSubordinateIds(NotFound):
@@ -143,11 +143,11 @@ def _ensure_default_user(make_user: MakeUser, etc: Path) -> list[str]:
 
 
 def _list_user_names(text: str) -> list[str]:
-    """Return the user's name and number, by either of which /etc/subuid may call the user."""
+    """Return the user's name and number, either of which may appear in /etc/subuid."""
     try:
         user = pwd.getpwuid(int(text)) if text.isdecimal() else pwd.getpwnam(text)
     except (KeyError, OverflowError):
-        if text.isdecimal():  # a range may be had without an account
+        if text.isdecimal():  # a UID can have a range without an account
             return [text]
         raise NoSuchAccount("user", text) from None
     return [user.pw_name, str(user.pw_uid)]

@@ -97,21 +97,21 @@ class ContainerTask:
             raise Internal(f"the monitor of {self.id} failed: {detail}") from error
 
     def take_over(self, facts: dict[str, Any]) -> None:
-        """Take the pid and start time of the running container from its monitor's `facts`."""
+        """Record the container's PID and start time from the monitor's `state`; open a pidfd."""
         self.pid = facts["pid"]
         self.started_ns = facts["started_ns"]
         with contextlib.suppress(ProcessLookupError):
             self._pidfd = PidFd.open(self.pid)
 
     def take_over_silent(self, facts: dict[str, Any], answer: Awaitable[dict[str, Any]]) -> None:
-        """Adopt a container whose monitor is unresponsive; await `answer` in the background."""
+        """Adopt a container whose monitor is unresponsive; await its state in the background."""
         log.warning(fields("monitor silent", id=self.id, pid=facts["pid"]))
         self.control.mark_silent()
         self.take_over(facts)
         self._waking = asyncio.get_running_loop().create_task(self._wake(answer))
 
     async def _wake(self, answer: Awaitable[dict[str, Any]]) -> None:
-        """Wait for a silent monitor's state, and take over an exit that happened meanwhile."""
+        """Wait for the monitor's state, and record an exit that happened in the meantime."""
         with contextlib.suppress(MonitorGone):  # `_on_lost` handles it
             facts = await answer
             log.info(fields("monitor answers again", id=self.id, state=facts["state"]))
@@ -119,16 +119,16 @@ class ContainerTask:
                 self._learn_exit(facts["exit"])
 
     async def await_gone(self) -> None:
-        """Wait up to `GONE_S` until the monitor has removed the ended task's state."""
+        """Wait up to `CLEANUP_TIMEOUT_S` for the monitor to remove the exited task's state."""
         await asyncio.wait([self._gone], timeout=GONE_S)
 
-    # -- life
+    # -- lifecycle
 
     async def launch(self) -> int:
         """Start the container's process and return its PID.
 
         Raises LaunchFailed, MonitorGone, and Unavailable on a timeout. If the caller is cancelled,
-        the monitor continues the launch; `end` cleans it up.
+        the monitor continues the launch; `terminate` cleans it up.
         """
         self._launching = True
         try:
@@ -143,7 +143,7 @@ class ContainerTask:
                 error.message, runtime=self.program.name, command=self._read_command()
             ) from error
         except MonitorGone:
-            self._is_stuck = True  # unless it ended, which is seen when it's to be ended
+            self._is_stuck = True  # `delete` kills the monitor if it still exists
             raise
         except MonitorTimeout as error:
             self._is_stuck = True
@@ -178,7 +178,7 @@ class ContainerTask:
         await self.control.call("resize", rows=rows, columns=columns)
 
     async def pause(self, *, held: bool = False) -> None:
-        """Freeze the container; with `held` it thaws when this daemon ends."""
+        """Freeze the container; with `until_disconnect`, it thaws if this daemon exits."""
         await self.control.call("pause", **({"held": True} if held else {}))
 
     async def resume(self) -> None:
@@ -193,7 +193,7 @@ class ContainerTask:
         if self._is_launch_given_up:
             await self._await_launch()
         if self.pid:
-            with contextlib.suppress(Conflict, MonitorGone):  # it has just ended
+            with contextlib.suppress(Conflict, MonitorGone):  # it has just exited
                 await self.kill(signal.SIGKILL)
             await self.wait()
         await self.delete()
@@ -205,7 +205,7 @@ class ContainerTask:
             async with asyncio.timeout(GIVEN_UP_LAUNCH_S):
                 facts = await self.control.ask_state()
         except (MonitorGone, TimeoutError):
-            self._is_stuck = True  # `delete` then ends the monitor and the runtime
+            self._is_stuck = True  # `delete` then kills the monitor and the runtime
             return
         if facts["started_ns"]:
             self.take_over(facts)
@@ -297,7 +297,7 @@ class ContainerTask:
 
     def _read_exec_pid(self, spec: ExecSpec, answer: dict[str, Any]) -> int:
         """Return the PID in the monitor's reply; raise MonitorGone or LaunchFailed for errors."""
-        if "is not running" in answer.get("error", ""):  # the monitor's and crun's words
+        if "is not running" in answer.get("error", ""):  # the wording of the monitor and crun
             raise MonitorGone(answer["error"])
         if "error" in answer:
             raise make_launch_error(
@@ -308,7 +308,7 @@ class ContainerTask:
             )
         return int(answer["ok"]["pid"])
 
-    # -- what the monitor says
+    # -- monitor events
 
     def _on_event(self, event: dict[str, Any]) -> None:
         match event["event"]:
@@ -331,7 +331,7 @@ class ContainerTask:
                     _resolve(future, event["code"])
 
     def _on_lost(self) -> None:
-        """Handle the end of the control connection: recover if the container should still run."""
+        """Handle a closed control connection: recover if the container should be running."""
         if not self._ready.done():
             self._ready.set_exception(MonitorGone("the monitor ended"))
             self._ready.exception()  # mark as retrieved; an adopted task never awaits it
@@ -374,7 +374,7 @@ class ContainerTask:
         return True
 
     async def _end_silent(self) -> None:
-        """Wait for a killed container's end, and kill its monitor if that stays silent."""
+        """Wait for a killed container to exit; kill its monitor if that doesn't report it."""
         assert self._pidfd is not None
         await self._pidfd.wait()
         await asyncio.wait([self._exit], timeout=GRACE_S)
@@ -422,7 +422,7 @@ def _resolve(future: "asyncio.Future[Any]", value: object) -> None:
 
 
 def read_exit(spec: ContainerTaskSpec) -> ExitStatus | None:
-    """Return the durable record of the task's end, if there is one."""
+    """Return the exit status in the task's exit file, or None if there is none."""
     try:
         record = json.loads((spec.state_dir / exitfile.NAME).read_bytes())
     except FileNotFoundError:

@@ -19,7 +19,7 @@ class LogTarget(Struct, frozen=True, kw_only=True):
 
 
 class RemoteLog(Struct, frozen=True, kw_only=True):
-    """The settings of a remote log driver, made by its module in `logs`, and of its queue."""
+    """The settings of a remote log driver, built by its module in `logs`, and of its queue."""
 
     driver: str
     settings: dict[str, Any]
@@ -29,7 +29,7 @@ class RemoteLog(Struct, frozen=True, kw_only=True):
 
 
 class ContainerTaskSpec(Struct, frozen=True, kw_only=True):
-    """One run of a container. `bundle` holds config.json; `state_dir` is made for the task."""
+    """One run of a container. `bundle` holds config.json; `state_dir` is created for the task."""
 
     id: str
     bundle: Path

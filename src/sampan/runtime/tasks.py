@@ -1,8 +1,8 @@
 """Tasks of one daemon: the zygote, new monitors, and monitors that outlived an earlier daemon.
 
     <root>/oci/<runtime>/     state of the OCI runtime (its --root)
-    <state_dir>/              one directory a task, see monitor/main.py; made and removed here
-      bundle/                 may be in it: config.json is given its compiled seccomp profile
+    <state_dir>/              one per task, see monitor/main.py; created and removed here
+      bundle/                 optional; the compiled seccomp profile is added to config.json
 
 `root` is the daemon's exec root; a reboot empties it, and with it every task is gone.
 """
@@ -36,20 +36,20 @@ from sampan.runtime.spec.seccomp import SeccompPrograms
 from sampan.runtime.task import KILLED, ContainerTask, read_exit, write_exit
 from sampan.runtime.task_spec import ContainerTaskSpec, ExitStatus, LogTarget, RemoteLog
 
-PATIENCE_S = 5.0  # for all silent monitors together, since the engine's start waits for them
+PATIENCE_S = 5.0  # shared by all unresponsive monitors, since they delay startup
 LEAST_PATIENCE_S = 0.5
 START_PATIENCE_S = 2.0  # for a monitor that may be about to report a launch's result
-DELETE_PATIENCE_S = 20.0  # for all hanging calls of `runtime delete` together
+DELETE_PATIENCE_S = 20.0  # shared by all hanging `runtime delete` calls
 LEAST_DELETE_PATIENCE_S = 1.0
 
 log = logging.getLogger(__name__)
 
 
 class TaskService:
-    """The service that creates and adopts tasks. It owns the zygote between `start` and `close`.
+    """Creates and adopts tasks. It owns the zygote between `start` and `close`.
 
-    `monitors` is the cgroup that monitors live in, "" for this process's own.
-    `log_queues` is the queue directory of remote log drivers; by default it is in `root`.
+    `monitor_cgroup` is the cgroup that monitors run in, or "" for this process's own. `log_queues`
+    is the queue directory of remote log drivers; by default it is in `root`.
     """
 
     def __init__(
@@ -82,7 +82,7 @@ class TaskService:
         """Create the monitors' cgroups, start the zygote, and resume pending log delivery."""
         (self._root / "oci").mkdir(parents=True, exist_ok=True)
         for folder in self._monitors:
-            with suppress(OSError):  # not permitted: they stay in this process's
+            with suppress(OSError):  # if not permitted, monitors remain in our cgroup
                 folder.mkdir(parents=True, exist_ok=True)
         self._zygote.start()
         self._log_sender.resume()
@@ -125,7 +125,11 @@ class TaskService:
         return task
 
     def _prepare(self, spec: ContainerTaskSpec, program: RuntimeProgram) -> None:
-        """Create or empty the state directory, and write the monitor's task.json."""
+        """Create or empty the state directory, and write the monitor's task.json.
+
+        If the directory existed, also adds the compiled seccomp profile to the bundle's config, for
+        crun.
+        """
         try:
             spec.state_dir.mkdir(parents=True, mode=0o700)
         except FileExistsError:
@@ -153,7 +157,7 @@ class TaskService:
         return recorded
 
     async def discard(self, spec: ContainerTaskSpec) -> None:
-        """Remove what is left of a task that doesn't run any more. Idempotent."""
+        """Delete an exited task's runtime state and state directory. Idempotent."""
         if spec.state_dir.exists():
             await self._delete(spec)
             shutil.rmtree(spec.state_dir, ignore_errors=True)
@@ -185,7 +189,7 @@ class TaskService:
     async def _await_answer(
         self, spec: ContainerTaskSpec, answer: "asyncio.Task[dict[str, Any]]"
     ) -> bool:
-        """Return whether the monitor answers in time. All silent monitors share one time budget."""
+        """Return whether the monitor responds in time; timeouts use up a shared budget."""
         is_running = (spec.state_dir / runningfile.NAME).exists()  # so it can be adopted anyway
         limit_s = max(self._patience_s, LEAST_PATIENCE_S if is_running else START_PATIENCE_S)
         begun = time.monotonic()
@@ -197,7 +201,10 @@ class TaskService:
     async def _reach_silent(
         self, spec: ContainerTaskSpec, task: ContainerTask, answer: "asyncio.Task[dict[str, Any]]"
     ) -> ContainerTask | None:
-        """Adopt a silent monitor's container; if none runs, kill the monitor and return None."""
+        """Adopt an unresponsive monitor's container.
+
+        If no container runs, kills the monitor and returns None.
+        """
         running = _read_running(spec)
         if running is not None and read_exit(spec) is None:
             task.take_over_silent(running, answer)
@@ -209,7 +216,10 @@ class TaskService:
         return None
 
     async def _end_orphan(self, spec: ContainerTaskSpec) -> ExitStatus | None:
-        """Kill a container whose monitor died without an exit record; record status 137."""
+        """Kill a container whose monitor died without an exit record; record status 137.
+
+        Returns None if the container was never started.
+        """
         if not (spec.state_dir / runningfile.NAME).exists():
             return None
         if _read_running(spec) is not None:
@@ -282,7 +292,7 @@ def _restore_cgroup(spec: ContainerTaskSpec) -> ContainerTaskSpec:
     """Return the spec with the cgroup from its bundle; the settings may have changed since."""
     try:
         config = msgspec.json.decode((spec.bundle / "config.json").read_bytes(), type=_Config)
-    except (OSError, msgspec.DecodeError):  # never begun, or torn by a power failure
+    except (OSError, msgspec.DecodeError):  # never written, or torn by a power failure
         return spec
     return replace(spec, cgroup_path=scopes.parse_cgroups_path(config.linux.cgroupsPath))
 

@@ -1,15 +1,16 @@
 """Leases keep new content and snapshots from gc until something refers to them.
 
     with leases.hold() as lease:
-        lease.add_content(digest)       # before asking whether it is there, and before commit
+        lease.add_content(digest)       # before checking that it exists, and before commit
         lease.add_snapshot(chain_id)
         ...
-        images.add(...)                 # the commit point: from here on the image keeps them
+        images.add(...)                 # the commit point: now the image references them
 
 A lease also covers everything committed after it began, so a forgotten `add` of a new object is
 harmless. An existing object that is reused must be added. Leases are in memory, because no
-operation survives a restart. A lease that ends during a collection counts until the collection
-finishes, which may have read the roots before the lease's owner committed its reference.
+operation survives a restart. A lease that is released during a collection remains in effect until
+the collection finishes, which may have read the roots before the lease's owner committed its
+reference.
 """
 
 import threading
@@ -23,7 +24,7 @@ CLOCK_SLACK_NS = 1_000_000_000  # file times lag behind the clock by up to a tic
 
 
 class Lease:
-    """Held by one operation; any thread of it may add."""
+    """The lease of one operation. Thread-safe."""
 
     def __init__(self, lock: threading.RLock) -> None:
         self._lock = lock
@@ -32,12 +33,12 @@ class Lease:
         self._snapshots: set[str] = set()
 
     def add_content(self, digest: Digest) -> None:
-        """Keep a blob from gc, if it still exists; waits while gc removes something."""
+        """Protect a blob from gc, if it still exists; blocks during a gc removal."""
         with self._lock:
             self._content.add(digest)
 
     def add_snapshot(self, key: str) -> None:
-        """Keep a snapshot from gc, and its parents once it exists."""
+        """Protect a snapshot from gc, and its parents once it exists."""
         with self._lock:
             self._snapshots.add(key)
 
@@ -48,7 +49,7 @@ class Lease:
         return key in self._snapshots
 
     def covers_age(self, created_ns: int) -> bool:
-        """Return whether something created at this time is as new as the lease, and so kept."""
+        """Return whether an object is protected because it is as new as the lease."""
         return created_ns >= self.begun_ns - CLOCK_SLACK_NS
 
 
@@ -56,7 +57,7 @@ class Leases:
     """All leases of one store."""
 
     def __init__(self) -> None:
-        self.lock = threading.RLock()  # gc holds it for each removal, with the check before it
+        self.lock = threading.RLock()  # held by gc across each lease check and removal
         self._active: set[Lease] = set()
         self._ended: set[Lease] = set()
         self._collecting = False
@@ -77,7 +78,7 @@ class Leases:
 
     @contextmanager
     def collecting(self) -> Iterator[None]:
-        """Let leases that end during the block count until its end. For gc."""
+        """Mark a gc run: leases released during the block remain in effect until it exits."""
         with self.lock:
             self._collecting = True
         try:
@@ -88,6 +89,7 @@ class Leases:
                 self._ended.clear()
 
     def covers_content(self, digest: str, committed_ns: int) -> bool:
+        """Return whether a lease protects the blob, explicitly or by its commit time."""
         with self.lock:
             return any(
                 lease.covers_content(digest) or lease.covers_age(committed_ns)
@@ -95,6 +97,7 @@ class Leases:
             )
 
     def covers_snapshot(self, key: str, created_ns: int) -> bool:
+        """Return whether a lease protects the snapshot, explicitly or by its creation time."""
         with self.lock:
             return any(
                 lease.covers_snapshot(key) or lease.covers_age(created_ns)

@@ -1,4 +1,4 @@
-"""The metadata database: SQLite, a connection that writes and one that reads, a lock for each.
+"""The metadata database: SQLite with a write and a read connection, each with its own lock.
 
 The database uses WAL with synchronous=FULL. A completed `transaction()` survives a power failure,
 and an exception rolls it back. A change that is meaningless without a later change can skip its
@@ -54,7 +54,7 @@ class SharedCommits:
         self._turn = Lock()
 
     def write(self, statement: str, rows: Rows) -> None:
-        """Run `statement` with each of `rows`: all of them or none; durable on return."""
+        """Run `statement` for each of `rows`, atomically; durable on return."""
         write = _Write(statement, rows)
         self._waiting.append(write)
         with self._turn:
@@ -64,12 +64,15 @@ class SharedCommits:
             raise write.error
 
     def _commit(self, writes: Sequence[_Write]) -> None:
-        """Commit the writes in one transaction; if that fails, commit each one on its own."""
+        """Commit the writes in one transaction, or separately if that fails.
+
+        Marks each write as done, and stores its error instead of raising it.
+        """
         try:
             with self._transaction() as cursor:
                 for write in writes:
                     cursor.executemany(write.statement, write.rows)
-        except BaseException as error:  # noqa: BLE001 - raised where it belongs
+        except BaseException as error:  # noqa: BLE001 - re-raised in the writer's thread
             if len(writes) > 1:  # isolate the failure: a delete may succeed on a full disk
                 for write in writes:
                     self._commit([write])
@@ -80,7 +83,7 @@ class SharedCommits:
 
 
 class Database:
-    """Owner of the file. Transactions of one thread don't nest."""
+    """The database file, migrated when opened. Transactions of one thread must not nest."""
 
     def __init__(self, path: Path) -> None:
         self._path = path
@@ -168,7 +171,10 @@ class Database:
                 )
 
     def add_changed(self, values: set[Any]) -> set[Any]:
-        """Move the noted values into `values`, once their transactions have ended; return it."""
+        """Move the values that `watch` collected into `values`, and return `values`.
+
+        If any were collected, waits for the running transaction to finish first.
+        """
         if self._changed:
             with self._lock:
                 values |= self._changed - {None}
@@ -176,7 +182,10 @@ class Database:
         return values
 
     def scrub(self) -> bool:
-        """Rewrite the file and empty its log, so that no deleted row stays; return if it worked."""
+        """Vacuum the file and truncate its WAL, to erase deleted rows.
+
+        Returns whether the WAL was truncated.
+        """
         with self._lock:
             with suppress(sqlite3.OperationalError):  # without disk space, rely on `secure_delete`
                 self._connection.execute("VACUUM")
@@ -195,7 +204,7 @@ class Database:
 
 
 class Documents:
-    """The bodies of one kind, by id."""
+    """The documents of one kind: opaque bodies by ID."""
 
     def __init__(self, database: Database, kind: str) -> None:
         self._database = database

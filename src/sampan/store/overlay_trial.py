@@ -27,7 +27,7 @@ class UnfitFolder(Unsupported):
 
 
 def end_trial(folder: Path) -> None:
-    """Unmount a trial mount that a killed daemon left in `folder`."""
+    """Unmount a probe mount that a killed daemon left in `directory`."""
     if folder.name.startswith(_PREFIX):
         unmount_below(folder)
 
@@ -39,9 +39,9 @@ def try_overlay(
     seen_at: Path | None = None,
     owner: tuple[int, int] | None = None,
 ) -> None:
-    """Mount and remove an overlay in `root`. Raises UnfitFolder.
+    """Mount and remove a test overlay in `root`. Raises OverlayUnsupported on failure.
 
-    `seen_at` is where `root` is mounted for `owner`.
+    `shifted_root` is the ID-mapped mount of `root` for `owner`.
     """
     with tempfile.TemporaryDirectory(dir=root, prefix=_PREFIX) as folder:
         names = ("l", "u", "w", "t")

@@ -45,7 +45,10 @@ class PrunedImages:
         return {key: msgspec.json.decode(body, type=PrunedImage) for key, body in rows}
 
     def keep(self, image: str, others: Collection[str]) -> None:
-        """Copy the rows of an image and of its other platforms; earlier copied names stay."""
+        """Copy the rows of an image and its other platforms into the image's document.
+
+        Merges them with the rows of an existing document. Durable on return.
+        """
         family = [image, *others]
         query = "SELECT * FROM {} WHERE {} IN (SELECT value FROM json_each(?))"
         rows = [

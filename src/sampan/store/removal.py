@@ -48,11 +48,11 @@ def _remove(folder: int, name: str, top: int) -> None:
             os.close(descriptor)
 
 
-Level = tuple[int, list[str], int, str]  # descriptor, names left, parent's descriptor, own name
+Level = tuple[int, list[str], int, str]  # fd, remaining names, parent's fd, name
 
 
 def _enter(folder: int, name: str, stack: list[Level]) -> list[Level]:
-    """Unlink a file, or put a directory on the stack."""
+    """Unlink a file, or open a directory and push it onto `stack`; return `stack`."""
     if _is_directory(folder, name):
         descriptor = os.open(name, _DIR_FLAGS, dir_fd=folder)
         names = os.listdir(descriptor)  # noqa: PTH208 - a descriptor

@@ -96,7 +96,7 @@ class Tops:
         return top
 
     def find_published(self, digest: Digest) -> tuple[Digest, Digest] | None:
-        """Return the image that a manifest or index means on this host, and that digest."""
+        """Return (image ID, `digest`) for a manifest or index on this host, or None."""
         rows = self._database.query(
             "SELECT image FROM image_members WHERE top = ?1 AND chosen"
             " UNION ALL SELECT image FROM image_members WHERE manifest = ?1"
@@ -115,7 +115,7 @@ class Tops:
         return [parse_reference(text) for (text,) in rows]
 
     def manifest_of(self, named_image: NamedImage) -> Digest | None:
-        """Return the digest of this one platform's manifest."""
+        """Return the digest of the image's platform manifest, else of its root, or None."""
         members = self.members(named_image.top) if named_image.top is not None else []
         return next(
             (member.manifest for member in members if member.image == named_image.image.id),
@@ -189,7 +189,7 @@ class Tops:
 
 
 def find_manifest(content: ContentStore, image: Image) -> Manifest | None:
-    """Return the image's stored manifest; None if it has none here. Blocks."""
+    """Return the image's manifest; None if it is not stored. Blocks."""
     if image.manifest is None or not content.has(image.manifest.digest):
         return None
     data = content.read(image.manifest.digest)
@@ -208,7 +208,7 @@ def _extract_links(document: Manifest | Index) -> _Links:
 
 
 def forget_member(cursor: sqlite3.Cursor, top: Digest, image: Digest, chosen: Digest) -> None:
-    """Remove an image from a root manifest, and point the manifest's names at `chosen`."""
+    """Remove an image from a root manifest, and point its names at `default_image`."""
     cursor.execute("DELETE FROM image_members WHERE top = ? AND image = ?", (top, image))
     _choose(cursor, top, chosen)
 
@@ -226,7 +226,7 @@ def write_top(
     tags: Iterable[Reference],
     known_as: Iterable[str],
 ) -> None:
-    """Write a root manifest's members and names, and point the names at `chosen`.
+    """Write a root manifest's members and names, and point the names at `default_image`.
 
     `members` maps manifest digests to image IDs. Also deletes superseded, unnamed root manifests.
     """

@@ -1,14 +1,14 @@
 """The metadata schema and its migrations.
 
-`PRAGMA user_version` counts the migrations that a file has had. Each runs in a transaction of its
-own together with the new count; a file from a newer program is refused.
+`PRAGMA user_version` counts the applied migrations. Each runs in its own transaction, which also
+updates the count. A file from a newer version is rejected.
 
     documents       one row per container, network, volume, ...: an opaque body by kind and id
     snapshots       layers (committed, named by chain id) and writable layers (active)
     images          image id -> manifest, layers, chain; the config's bytes are in the content store
     image_refs      canonical name:tag -> image
     image_digests   name@digest under which a registry knows the image
-    image_members   the images of each top (root_manifests.py); its names mean the chosen image
+    image_members   the images of each root manifest (`top`); its names mean the `chosen` one
 """
 
 import sqlite3

@@ -1,6 +1,6 @@
 """The snapshot table: each snapshot's key, parent and directory.
 
-Snapshots are made, mounted and removed in snapshots.py.
+Snapshots are created, mounted and removed in snapshots.py.
 """
 
 import sqlite3
@@ -101,7 +101,7 @@ class SnapshotRows:
         return snapshot.usage if snapshot.committed else measure(self.upper(key))
 
     def measure_allocated(self, chain: str) -> int:
-        """Return a layer's blocks on the disk, measured once; 0 if it is not stored."""
+        """Return a layer's disk usage in bytes, cached; 0 if it is not stored."""
         if chain not in self._allocated and (row := self._find(chain)):
             self._allocated[chain] = measure_allocated(self._root / row[3])
         return self._allocated.get(chain, 0)
@@ -144,7 +144,7 @@ def insert_row(
     *,
     committed: Usage | None = None,
 ) -> None:
-    """Insert a snapshot's row: a committed one with its usage `committed`, else an active one."""
+    """Insert a snapshot's row: committed if `committed_usage` is given, else active."""
     usage = committed or Usage(0, 0)
     row = (key, parent, committed is not None, directory, usage.size_bytes, usage.inodes)
     cursor.execute("INSERT INTO snapshots VALUES (?, ?, ?, ?, ?, ?, ?)", (*row, gotime.now_ns()))

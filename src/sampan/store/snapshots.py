@@ -104,10 +104,10 @@ class Snapshotter(SnapshotRows):
         self._stages: set[str] = set()
         self._unfit: UnfitFolder | None = None
         self._view: ShiftedView | None = None
-        self.early_sync = EarlySync(root, _SYNC_EVERY_BYTES)  # for what a commit will wait for
+        self.early_sync = EarlySync(root, _SYNC_EVERY_BYTES)  # shortens the sync of a commit
 
     def show(self, view: ShiftedView | None) -> None:
-        """Use `view` for shifted mounts from now on. Raises UnfitFolder if overlay can't use it."""
+        """Use `view` for shifted mounts. Raises OverlayUnsupported if overlay can't use it."""
         if view is not None:
             try_overlay(self._root, OPTIONS, seen_at=view.root, owner=view.ids.root)
         self._view = view
@@ -118,7 +118,10 @@ class Snapshotter(SnapshotRows):
         return self._view.ids if self._view else None
 
     def check(self) -> None:
-        """Try an overlay mount in an empty store; if that fails, `stage` raises the reason."""
+        """Probe overlay support if the store is empty.
+
+        A failure is logged, and raised by later calls of `create_stage`.
+        """
         if self._database.query("SELECT 1 FROM snapshots LIMIT 1"):
             return
         try:
@@ -128,16 +131,16 @@ class Snapshotter(SnapshotRows):
             self._unfit = refusal
 
     def clean(self) -> None:
-        """At startup, delete orphaned directories and recreate those of active snapshots."""
+        """At startup, delete orphaned directories and recreate lost active snapshots, empty."""
         rows: list[Row] = self._database.query("SELECT * FROM snapshots")
         known = {row[3] for row in rows} | {_EMPTY} | self._stages
-        for name in set(os.listdir(self._root)) - known:  # noqa: PTH208 - thousands, too
+        for name in set(os.listdir(self._root)) - known:  # noqa: PTH208 - faster for thousands
             end_trial(self._root / name)
             remove_tree(self._root / name)
         for key, parent, committed, directory, *_ in rows:
             if not committed and not os.path.isdir(f"{self._root}/{directory}/work"):  # noqa: PTH112 - thousands
                 log.warning(fields("snapshot.remade", key=key))
-                with suppress(OSError):  # a full disk: this one can't be mounted, all others can
+                with suppress(OSError):  # on a full disk, only this snapshot is unmountable
                     self._remake(directory, parent)
 
     def _remake(self, directory: str, parent: str | None) -> None:
@@ -152,7 +155,10 @@ class Snapshotter(SnapshotRows):
     # --- layers -----------------------------------------------------------------------------
 
     def stage(self) -> LayerStage:
-        """Create an empty staging directory for a layer. Raises UnfitFolder if `check` failed."""
+        """Create an empty staging directory for a layer.
+
+        Raises OverlayUnsupported if `check_overlay` failed.
+        """
         if self._unfit:
             raise self._unfit
         name = secrets.token_hex(4)
@@ -223,7 +229,7 @@ class Snapshotter(SnapshotRows):
     def commit(self, key: SnapshotKey, name: ChainId, usage: Usage | None = None) -> None:
         """Turn an unmounted active snapshot into a layer; delete it if `name` exists already."""
         directory = self._get_directory(key)
-        with suppress(FileNotFoundError):  # when done again after a crash in between
+        with suppress(FileNotFoundError):  # already removed if this is a retry after a crash
             remove_tree(self._root / directory / "work")
         usage = usage or measure(self._root / directory / "fs")
         self._sync()
@@ -245,13 +251,14 @@ class Snapshotter(SnapshotRows):
         row = self._find(key)
         if row is None:
             return
-        statement = "DELETE FROM snapshots WHERE key = ? AND directory = ?"  # it may be a new one
+        statement = "DELETE FROM snapshots WHERE key = ? AND directory = ?"  # key may be reused
         try:
             # An active snapshot whose row reappears after a power failure is removed at startup.
             with self._database.transaction(durable=bool(row[2])) as cursor:
                 cursor.execute(statement, (key, row[3]))
         except sqlite3.IntegrityError as error:
             raise Conflict(f"snapshot {key} has dependent snapshots") from error
+        # Delete the files last: startup removes a directory that has no row.
         self._discard(row[3])
 
     def unlink(self, keys: Iterable[str]) -> dict[str, Path]:
@@ -286,7 +293,7 @@ class Snapshotter(SnapshotRows):
         root, owner = (view.root, view.ids.root) if view else (self._root, None)
         lowers = [root / row[3] / "fs" for row in chain]
         if committed:
-            # overlay without an upper directory wants two lower ones
+            # overlay without an upper directory requires two lower directories
             return [
                 describe_overlay([*lowers, root / _EMPTY], options=(*OPTIONS, "ro"), owner=owner)
             ]
@@ -297,7 +304,7 @@ class Snapshotter(SnapshotRows):
         work = root / directory / "work"
         return [describe_overlay(below, upper=lowers[0], work=work, options=options, owner=owner)]
 
-    # --- inside -----------------------------------------------------------------------------
+    # --- internals --------------------------------------------------------------------------
 
     def _discard(self, directory: str) -> None:
         """Move a snapshot's directory aside and delete it, ignoring errors of the deletion."""
@@ -307,7 +314,10 @@ class Snapshotter(SnapshotRows):
                 remove_tree(doomed)
 
     def _set_aside(self, directory: str) -> Path | None:
-        """Rename a directory for deletion; if that fails, the next start deletes it."""
+        """Rename a directory for deletion and return its new path; None if it is missing.
+
+        If the deletion fails, the next startup deletes the directory.
+        """
         doomed = self._root / (_DEAD + secrets.token_hex(4))
         with suppress(FileNotFoundError):
             (self._root / directory).rename(doomed)

@@ -31,7 +31,7 @@ class LayersMismatch(InvalidArgument):
 
 
 class Unpacker:
-    """Thread-safe. Two callers that want the same chain wait for each other."""
+    """Thread-safe. Concurrent callers that unpack the same chain are serialized."""
 
     def __init__(self, content: ContentStore, snapshotter: Snapshotter) -> None:
         self._content = content
@@ -49,8 +49,8 @@ class Unpacker:
     ) -> Usage:
         """Extract and commit the missing layers of a stack; return its total size.
 
-        `staged` has layers that were extracted on arrival, by diff id. The used ones are taken out
-        of it; the caller drops the others.
+        `staged` has layers that were extracted on arrival, by diff id. Used entries are removed
+        from `staged`; the caller drops the others.
 
         Adds the chain to `lease`. Raises LayersMismatch if the two lists differ in length,
         BlobNotFound, and DataLoss for a wrong diff ID.
@@ -60,6 +60,7 @@ class Unpacker:
         if not diff_ids:
             return Usage(0, 0)
         chain = chain_ids(diff_ids)
+        # Lease before checking which layers exist, so that gc can't remove one afterwards.
         for name in chain:
             lease.add_snapshot(name)
         first = self._find_first_missing(chain)
@@ -83,6 +84,7 @@ class Unpacker:
         layers: Sequence[Descriptor],
         staged: MutableMapping[Digest, IngestedLayer],
     ) -> None:
+        """Stage the missing layers in parallel and commit them; drop the stages on failure."""
         chain = chain_ids(diff_ids)
         # Check again: another thread may have unpacked layers while we waited for the lock.
         first = self._find_first_missing(chain)

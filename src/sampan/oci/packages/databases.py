@@ -81,7 +81,7 @@ def read_maven(text: str, source: str) -> Iterator[Package]:
 
 
 def read_gem(file_name: str, source: str) -> Iterator[Package]:
-    """Yield the Ruby gem that a gemspec's file name stands for; `source` is its path."""
+    """Yield the Ruby gem named by a gemspec's file name; `source` is its path."""
     match = _GEM.fullmatch(file_name.removesuffix(".gemspec"))
     if match is not None:
         yield Package("gem", match["name"], match["version"], source=source)

@@ -1,7 +1,7 @@
 """Finds and reads the files of an image that list packages.
 
 dpkg   var/lib/dpkg/status, status.d/*      apk    lib/apk/db/installed
-rpm    rpmdb.sqlite, Packages[.db]          go     programs themselves
+rpm    rpmdb.sqlite, Packages[.db]          go     the binaries
 pip    *.dist-info/METADATA, *.egg-info     npm    node_modules/*/package.json
 maven  pom.properties in *.jar, *.war       gem    specifications/*.gemspec (by their names)
 
@@ -83,7 +83,10 @@ def _of_text(read: Callable[[str, str], Iterator[Package]] | None) -> Read | Non
 
 
 def _read_jar(data: bytes, path: str, depth: int = 1) -> Iterator[Package]:
-    """Yield the libraries that an archive was made of or contains (BOOT-INF/lib, WEB-INF/lib)."""
+    """Yield the Maven packages of a Java archive, including nested archives.
+
+    Corrupt archives and members are skipped.
+    """
     try:
         archive = zipfile.ZipFile(io.BytesIO(data))
     except _DAMAGED:

@@ -10,9 +10,9 @@ from sampan.oci.packages.package import Package
 
 ELF = b"\x7fELF"
 _MAGIC = b"\xff Go buildinf:"
-_INLINE = 2  # flag: the texts follow, instead of pointers to them
+_INLINE = 2  # the strings are inline, instead of pointers to them
 _HEAD = 32
-_MOST = 4 << 20  # bytes of the texts
+_MOST = 4 << 20  # both strings together
 _FRAME = 16  # size of the sentinel on each side of the module list
 
 
@@ -42,7 +42,7 @@ def _make(row: list[str], source: str) -> Package:
 
 
 def _find_texts(blocks: Iterable[bytes]) -> Iterator[tuple[str, str]]:
-    """Yield the two texts after each build-info magic; they may span several blocks."""
+    """Yield (Go version, module list) after each magic; they may span several blocks."""
     kept = b""
     for block in blocks:
         kept += block
@@ -58,7 +58,7 @@ def _find_texts(blocks: Iterable[bytes]) -> Iterator[tuple[str, str]]:
 
 
 def _read_texts(data: bytes) -> tuple[str, str] | None:
-    """Read the two texts of the build info; return None while bytes are missing."""
+    """Parse (Go version, module list); None if truncated, empty strings if not inline."""
     if len(data) < _HEAD:
         return None
     if not data[15] & _INLINE:
@@ -71,7 +71,7 @@ def _read_texts(data: bytes) -> tuple[str, str] | None:
 
 
 def _read_text(data: bytes, at: int) -> tuple[bytes, int]:
-    """Read a text after its varint length; return it and its end, 0 while bytes are missing."""
+    """Read a varint-prefixed string; return it and its end offset, which is 0 if truncated."""
     length = shift = 0
     for at_next in range(at, min(at + 5, len(data))):
         length |= (data[at_next] & 0x7F) << shift

@@ -3,7 +3,7 @@
     rpmdb.sqlite   SQLite: Fedora, RHEL since 9      Packages.db   SUSE's own (ndb)
     Packages       Berkeley DB, a hash: RHEL up to 8 and its relatives, Amazon Linux 2
 
-A header is two counts, an index and its data; an index entry says tag, type, offset and count.
+A header is two counts, an index and its data; an index entry has a tag, type, offset and count.
 """
 
 import sqlite3
@@ -30,11 +30,11 @@ _BLOB = b"BlbS"
 _PAGE = 4096
 _BLOCK = 16
 _SLOT_SIZE = 16
-_HASH = 0x061561  # Berkeley DB, dbinc/db_page.h: the magic of a hash, and a page's header:
+_HASH = 0x061561  # Berkeley DB; see dbinc/db_page.h
 _PAGE_HEADER = "8x4x4xIHHxB"  # next page, entries, end of its data, type
 _HASH_PAGES = {2, 13}
 _OVERFLOW = 7
-_INLINE, _ELSEWHERE = 1, 3  # where a value is
+_INLINE, _ELSEWHERE = 1, 3  # a value is inline, or on overflow pages
 
 
 def read_rpm(data: bytes, source: str) -> Iterator[Package]:

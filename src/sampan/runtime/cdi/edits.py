@@ -17,10 +17,10 @@ _NODE_TYPES = {stat.S_IFBLK: "b", stat.S_IFCHR: "c", stat.S_IFIFO: "p"}
 def apply_edits(
     spec: dict[str, Any], edits: Sequence[CdiEdits], *, taken: Container[str], binds_nodes: bool
 ) -> None:
-    """Change `spec` in place. Blocks.
+    """Apply CDI edits to `spec` in place. Blocks. Raises Internal for a bad device node.
 
-    The container's own mounts, whose destinations are `taken`, win over those of devices.
-    `binds_nodes` says that the runtime can't create nodes, as in a user namespace.
+    The container's own mounts, at `mount_destinations`, take precedence over those of devices. Set
+    `bind_nodes` if the runtime can't create device nodes, as in a user namespace.
     """
     process = spec["process"]
     linux = spec["linux"]
@@ -44,7 +44,7 @@ def apply_edits(
 
 
 def _add_node(spec: dict[str, Any], node: CdiNode, *, binds_nodes: bool) -> list[CdiMount]:
-    """Add a node and its cgroup rule; return the mount that stands in for the node, if any."""
+    """Add a device node and its cgroup rule; return any bind mount that replaces the node."""
     linux = spec["linux"]
     user = spec["process"]["user"]
     source = node.host_path or node.path
@@ -90,7 +90,7 @@ def _describe_node(node: CdiNode, source: str) -> dict[str, Any]:
 
 
 def _add_mounts(spec: dict[str, Any], mounts: Sequence[CdiMount]) -> None:
-    """Add mounts in place of those with their destinations, and put outer ones first."""
+    """Add mounts to `spec`, replacing those with the same destination; sort by depth."""
     for mount in mounts:
         is_bind = not {"bind", "rbind"}.isdisjoint(mount.options)
         added = {

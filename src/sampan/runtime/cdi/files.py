@@ -1,4 +1,4 @@
-"""Read CDI files (specification 1.1.0) into a catalogue of devices.
+"""Read CDI files (specification 1.1.0) into a catalog of devices.
 
 An invalid file is reported and skipped. If two directories define a device, the later one wins. A
 device defined twice in one directory is omitted. A file is parsed again only when it has changed.
@@ -133,12 +133,12 @@ def read_catalogue(folders: Iterable[str]) -> CdiCatalogue:
 
 @lru_cache(maxsize=64)
 def _read_file(path: Path, _revision: tuple[int, ...]) -> CdiFile:
-    """Parse and check a file. Raises ValueError and YAMLError."""
+    """Parse and validate a file, cached by `_revision`. Raises ValueError and YAMLError."""
     data = path.read_bytes()
     plain = msgspec.json.decode(data) if path.suffix == ".json" else yaml.safe_load(data)
     try:
         file = convert(plain, CdiFile)
-    except (InvalidArgument, AttributeError) as error:  # the latter for keys that are no strings
+    except (InvalidArgument, AttributeError) as error:  # the latter for non-string keys
         raise ValueError(error.__cause__ or error) from error
     for fault in _list_faults(file):
         raise ValueError(fault)
@@ -164,7 +164,7 @@ def _list_faults(file: CdiFile) -> Iterator[str]:
 
 
 def _find_least_version(file: CdiFile) -> str:
-    """Return the oldest version of the specification that has all that the file uses."""
+    """Return the oldest CDI version that has all the features that the file uses."""
     parts: list[CdiFile | CdiDevice] = [file, *file.devices]
     edits = [part.container_edits for part in parts]
     rdts = [edit.intel_rdt for edit in edits if edit.intel_rdt]

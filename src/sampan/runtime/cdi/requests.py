@@ -22,7 +22,7 @@ class NoDeviceDriver(Internal):
 
 
 def check_device_request(request: DeviceRequest) -> None:
-    """Refuse a request that no CDI file could satisfy."""
+    """Raise InvalidArgument for a request that no CDI file could satisfy."""
     if request.Driver == "cdi":
         if request.Count:
             raise InvalidArgument(f"unexpected count in CDI device request: {request.Count}")

@@ -14,7 +14,7 @@ import time
 
 from sampan.runtime.monitor.loop import READ, Loop
 
-TTL_S = 600  # of every answer about a container
+TTL_S = 600  # of every DNS response about a container
 MOST_ANSWERS = 64
 _PACKET_BYTES = 4096
 _HEADER_BYTES = 12
@@ -22,7 +22,7 @@ _SERVFAIL = b"\x81\x82\0\1\0\0\0\0\0\0"  # a header without its id
 
 
 def _get_question(packet: bytes) -> bytes:
-    """Return the part that a query and its answer share: whether it has EDNS, name, type, class."""
+    """Return the cache key shared by a query and its response: EDNS, name, type, class."""
     return packet[_HEADER_BYTES - 1 : packet.find(b"\0", _HEADER_BYTES) + 5]
 
 
@@ -34,7 +34,7 @@ class AnswerCache:
         self._daemon = -1
 
     def receive(self, client: _socket.socket) -> None:
-        """Take an answer and the two descriptors from the client, once it has sent them."""
+        """Read a DNS response and two descriptors from the client, once it is readable."""
         self._loop.watch(client.fileno(), READ, lambda _: self._take(client))
 
     def close(self) -> None:
@@ -81,5 +81,5 @@ class AnswerCache:
             until_s, answer = self._answers.get(question, (0.0, b""))
             rest = answer[2:] if time.monotonic() < until_s else _SERVFAIL + question[1:]
             udp.sendto(query[:2] + rest, client)
-        except OSError:  # an ICMP error of an earlier answer
+        except OSError:  # an ICMP error for an earlier response
             return

@@ -1,15 +1,15 @@
 """The monitor's side of its unix socket.
 
     monitor.sock, in the state directory; also the connection that the zygote passes on.
-    client -> {"op": "control"}\\n             then requests and events, one JSON object a line:
+    client -> {"op": "control"}\\n             then requests and events, one JSON object per line:
                 -> {"n": 1, "op": "launch"}    <- {"n": 1, "ok": {...}} | {"n": 1, "error": "..."}
                                                <- {"event": "exit", "code": 0, ...}
     client -> {"op": "attach", ...}\\n         <- {"ok": {}}\\n, then output; stdin the other way
     client -> {"op": "exec", ...}\\n           <- {"ok": {"pid": 1}}\\n, then the same, or
                                               <- {"error": "..."}\\n
-    client -> {"op": "answer"}\\n              then a DNS answer and two descriptors (answers.py)
+    client -> {"op": "answer"}\\n              then a DNS response and two fds (answers.py)
 
-A client of attach and exec sends nothing more until it has the answer.
+A client of attach and exec sends nothing more until it has the response.
 """
 
 from __future__ import annotations
@@ -31,7 +31,10 @@ CHUNK_BYTES = 1 << 16
 
 
 def send_line(sock: _socket.socket, message: Request) -> None:
-    """Send the answer that precedes a raw stream; it fits into the empty buffer."""
+    """Send the response line that precedes a raw stream, ignoring errors.
+
+    The line fits into the empty socket buffer, so one `send` is enough.
+    """
     try:
         sock.send(plainjson.encode(message).encode() + b"\n")
     except OSError:
@@ -39,7 +42,7 @@ def send_line(sock: _socket.socket, message: Request) -> None:
 
 
 class Listener:
-    """The monitor's socket. It passes each client, with its first line, to `opened`."""
+    """The monitor's socket. It passes each client, with its first line, to `on_connect`."""
 
     def __init__(self, loop: Loop, opened: Callable[[_socket.socket, Request], None]) -> None:
         self._loop = loop
@@ -69,8 +72,8 @@ class Listener:
         self._loop.watch(fd, READ, lambda _: self._read_first_line(client, received))
 
     def _read_first_line(self, client: _socket.socket, received: bytearray) -> None:
-        """Read more of the client's first JSON line, and pass the client on once it is whole."""
-        try:  # what follows the first line belongs to whoever takes the connection over
+        """Read more of the client's first JSON line; call `on_connect` once it is complete."""
+        try:  # peek first: bytes after the first line belong to the connection's next owner
             data = client.recv(CHUNK_BYTES, _socket.MSG_PEEK)
             data = client.recv(data.find(b"\n") + 1 or len(data)) if data else b""
         except BlockingIOError:
@@ -90,7 +93,7 @@ class Listener:
 
 
 class ControlChannel:
-    """A connection of requests and events. `handle(self, request)` answers with `reply`."""
+    """A connection for requests and events. `handle(self, request)` must call `reply`."""
 
     def __init__(
         self,
@@ -145,7 +148,7 @@ class ControlChannel:
             self._serve(line)
 
     def _serve(self, line: bytes) -> None:
-        """Handle one request, and answer with an error if that fails."""
+        """Handle one request; if that fails, report the error and reply with it."""
         request: Request = {}
         try:
             request = plainjson.decode(line)

@@ -35,7 +35,7 @@ if TYPE_CHECKING:
         def on_exec_end(self, name: str, code: int) -> None: ...
 
 
-OUTPUT_GRACE_S = 2.0  # a pipe that someone else keeps open is read this long after the exit
+OUTPUT_GRACE_S = 2.0  # how long after the exit to read a pipe that descendants keep open
 
 
 def read_streams(request: Request) -> frozenset[int]:
@@ -106,6 +106,7 @@ class Exec:
         self._outlet.start()
 
     def _on_exit(self, code: int) -> None:
+        """Finish the streams, after a grace period if still open, and notify the monitor."""
         self.pid = 0
         if self.stdio.drain():
             self.stdio.finish()

@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 
 
 def write_trace(error: Exception) -> None:
-    """Append the error's traceback to monitor.err in the working directory."""
+    """Append the traceback to monitor.err in the working directory, ignoring I/O errors."""
     import traceback  # large, and only for bugs
 
     try:

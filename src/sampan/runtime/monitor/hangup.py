@@ -1,7 +1,7 @@
 """Wait for activity on a terminal that no process in the container has open.
 
 systemd opens and closes its console for each message. In between, poll(2) would report POLLHUP
-without end; an edge-triggered epoll is quiet until something happens on the terminal.
+continuously; an edge-triggered epoll is quiet until something happens on the terminal.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 
 
 class Hangup:
-    """A watch that calls `over` once, when reading the pty's master is worth another try."""
+    """Calls `on_activity` once, when the pty's master may be readable again."""
 
     def __init__(self, loop: Loop, master: int, over: Callable[[], object]) -> None:
         self._loop = loop
@@ -30,7 +30,7 @@ class Hangup:
             loop.watch(self._epoll.fileno(), READ, self._end)
 
     def _end(self, _events: int = 0) -> None:
-        """Stop watching the terminal, and call `over`."""
+        """Stop watching the terminal, and call `on_activity`."""
         self.close()
         self._over()
 

@@ -1,8 +1,8 @@
-"""Output cut into lines of 16 KiB at most, as Docker's copier does.
+"""Split output into lines of at most 16 KiB, as Docker's copier does.
 
-What a read(2) brought may end inside a line; the rest waits in the `Cutter` of its stream. A line
-that is longer than `LINE_BYTES` becomes several pieces, none of which ends inside a UTF-8
-sequence; only the last one ends with a newline.
+A read(2) may end inside a line; the stream's `Cutter` buffers the rest. A line longer than
+`LINE_BYTES` becomes several chunks, none of which ends inside a UTF-8 sequence; only the last one
+ends with a newline.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ LINE_BYTES = 16384
 
 
 def split_long(text: bytes, limit: int = LINE_BYTES) -> list[bytes]:
-    """Cut every line of `text` after `limit` bytes, but not inside a UTF-8 sequence."""
+    """Split `text` into lines, and those into chunks of `limit` bytes, at UTF-8 boundaries."""
     pieces = []
     for line in text.split(b"\n"):
         rest = line
@@ -46,7 +46,7 @@ class Cutter:
         self._limit = limit
 
     def feed(self, data: bytes) -> list[bytes]:
-        """Add output and return the finished pieces; one without newline is continued."""
+        """Add output and return the finished chunks; one without a newline is continued."""
         text = self.rest + data
         pieces = split_long(text, self._limit)
         self.rest = b"" if not pieces or pieces[-1].endswith(b"\n") else pieces.pop()
@@ -54,13 +54,13 @@ class Cutter:
 
 
 class PieceCounter:
-    """Assigns Docker's partial-message IDs and ordinals to the pieces of long lines."""
+    """Assigns Docker's partial-message IDs and ordinals to the chunks of long lines."""
 
     def __init__(self) -> None:
-        self._open: dict[str, tuple[str, int]] = {}  # by stream: the line's name, pieces so far
+        self._open: dict[str, tuple[str, int]] = {}  # stream -> partial ID, chunks so far
 
     def count(self, stream: str, *, last: bool) -> tuple[str, int]:
-        """Return the long line's id and the piece's number from 1; ("", 0) for a whole line."""
+        """Count a chunk; return its partial ID and 1-based ordinal, ("", 0) for a whole line."""
         name, count = self._open.pop(stream, ("", 0))
         if last and not count:
             return "", 0

@@ -1,4 +1,4 @@
-"""The writing side of the json-file log: one JSON object a line, 16 KiB of text at most.
+"""The writing side of the json-file log: one JSON object per line, with at most 16 KiB of text.
 
 The output of one read(2) is logged with one write(2), and shares one timestamp. Text that needs no
 JSON escaping becomes records through a single replace, at 0.5 GB/s; other text goes through the C
@@ -129,7 +129,7 @@ class LogFile:
         return f'","stream":"{stream}",{self._attrs}"time":"{self._stamp.now()}"}}\n'
 
     def _write_long(self, stream: str, text: bytes, tail: str) -> None:
-        """Log the text with long lines split into records, keeping an unfinished rest."""
+        """Log the text with long lines split into records; buffer an incomplete last line."""
         pieces = split_long(text)
         last = pieces[-1]
         whole = last.endswith(b"\n")
@@ -151,7 +151,7 @@ class LogFile:
             self._put(data)
 
     def _put(self, data: bytes) -> None:
-        """Append encoded records to the file; drop those that a full disk doesn't take."""
+        """Append encoded records to the file; drop them if it can't be opened or written."""
         if self._fd < 0:
             self._open()
         if self._fd < 0:
@@ -162,7 +162,7 @@ class LogFile:
                 view = view[os.write(self._fd, view) :]
         except OSError:  # disk full: drop these lines and keep the container running
             whole = data.rfind(b"\n", 0, len(data) - len(view)) + 1
-            os.ftruncate(self._fd, self._size + whole)  # no half record before the next one
+            os.ftruncate(self._fd, self._size + whole)  # remove a partial record
             self._size += whole
             return
         self._size += len(data)
@@ -188,6 +188,6 @@ class LogFile:
         except OSError:  # the directory is missing or not writable
             pass
         self._open()
-        if self._fd >= 0 and self._size >= self._max_size_bytes:  # it couldn't be moved away
+        if self._fd >= 0 and self._size >= self._max_size_bytes:  # the rename failed
             os.ftruncate(self._fd, 0)
             self._size = 0

@@ -1,8 +1,8 @@
-"""Write a container's lines into its queue, from which the log sender takes them.
+"""Write a container's lines into its queue, which the log sender reads.
 
 The queue's files are described in logs/queue.py. When the queue is full the container waits, as
 with Docker, but only while the sender makes progress: after `STALL_S` without any, new lines are
-dropped until there is room again. In non-blocking mode they are dropped at once.
+dropped until the queue has space. In non-blocking mode they are dropped immediately.
 """
 
 from __future__ import annotations
@@ -76,7 +76,7 @@ class QueueWriter:
         os.close(self._wake)
 
     def _append(self, stream: str, pieces: list[bytes]) -> None:
-        """Queue the pieces and wake the sender; may drop them if the queue or disk is full."""
+        """Queue the chunks and wake the sender; may drop them if the queue or disk is full."""
         head = f"{stream} {time.time_ns()}".encode()
         rows = []
         for piece in pieces:
@@ -117,7 +117,11 @@ class QueueWriter:
         return os.path.exists(f"{self._folder}/{self._number + 1 - self._most_segments}")
 
     def _poll(self, position: bytes, since: float) -> None:
-        """Release the container once there is room, or the sender stays at `position` too long."""
+        """Release backpressure once the queue has space, or the sender has stalled.
+
+        The sender has stalled if it remains at `position` for `STALL_S`; new lines are then
+        dropped.
+        """
         if (present := self._read_position()) != position:
             position, since = present, time.monotonic()
         if self._is_full():
@@ -129,14 +133,14 @@ class QueueWriter:
         self._on_room()
 
     def _read_position(self) -> bytes:
-        """Return the content of the file in which the sender notes its progress, or b""."""
+        """Return the content of the file that records the sender's progress, or b""."""
         try:
             return files.read(f"{self._folder}/position")
         except OSError:
             return b""
 
     def _begin_dropping(self) -> None:
-        """Note that the full queue drops lines, and report that once."""
+        """Start dropping lines because the queue is full, and report that once."""
         if not self._is_dropping:
             self._is_dropping = True
             self._loop.report(MonitorNotice("the log's queue is full: lines are dropped"))
@@ -150,12 +154,15 @@ class QueueWriter:
     def _wake_sender(self) -> None:
         try:
             os.write(self._wake, os.path.basename(self._folder).encode() + b"\n")
-        except BlockingIOError:  # no sender reads; the next one looks at all queues
+        except BlockingIOError:  # no sender is reading; the next one scans all queues
             return
 
 
 def _lock_folder(folder: str) -> int:
-    """Create the directory and take its lock, again if the sender removes it in between."""
+    """Create and lock the directory, and return the descriptor that holds the lock.
+
+    Retries if the sender removes the directory in between.
+    """
     while True:
         os.makedirs(folder, 0o700, exist_ok=True)
         try:

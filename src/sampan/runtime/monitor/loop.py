@@ -34,10 +34,10 @@ def _ignore(_error: Exception) -> None:
 
 class Loop:
     def __init__(self) -> None:
-        self.report: Callable[[Exception], object] = _ignore  # an error that nobody expected
+        self.report: Callable[[Exception], object] = _ignore  # receives unexpected errors
         self._poll = select.poll()
         self._handlers: dict[int, Handler] = {}
-        self._events: dict[int, int] = {}  # what each is watched for
+        self._events: dict[int, int] = {}  # fd -> event mask
         self._resting: set[int] = set()
         self._forgotten: set[int] = set()
         self._timers: dict[int, tuple[float, Callable[[], None]]] = {}
@@ -57,6 +57,7 @@ class Loop:
                 self._poll.modify(fd, events)
 
     def forget(self, fd: int) -> None:
+        """Stop watching `fd`, also for events already polled. Does nothing if it's unwatched."""
         if self._handlers.pop(fd, None) is not None:
             del self._events[fd]
             self._forgotten.add(fd)
@@ -81,7 +82,7 @@ class Loop:
         self.call_later(seconds, wake)
 
     def call_later(self, seconds: float, callback: Callable[[], None]) -> int:
-        """Call once after `seconds`; the number returned goes to `cancel`."""
+        """Call `callback` once after `seconds`; return a timer ID for `cancel`."""
         self._serial += 1
         self._timers[self._serial] = (time.monotonic() + seconds, callback)
         return self._serial
@@ -99,7 +100,7 @@ class Loop:
             self._fire()
 
     def guard(self, callback: Callable[..., object], *arguments: object) -> bool:
-        """Call `callback`; report what it raises and return False then."""
+        """Call `callback` and return True; if it raises, report the error and return False."""
         try:
             callback(*arguments)
         except Exception as error:  # noqa: BLE001 - reported
@@ -144,10 +145,13 @@ class Children:
             self._strays.clear()
 
     def expect(self, pid: int, callback: Callable[[int], None]) -> None:
-        """Call `callback` with the status of child `pid`, at once if it's already known."""
+        """Call `callback` with the status of child `pid` when it exits.
+
+        Calls immediately if the child was already reaped, with 255 if its status is unknown.
+        """
         try:
             os.waitid(os.P_PID, pid, os.WEXITED | os.WNOHANG | os.WNOWAIT)
-        except ChildProcessError:  # reaped before the runtime told us its pid
+        except ChildProcessError:  # reaped before the runtime reported its pid
             callback(self._strays.pop(pid, 255))
         else:
             self._callbacks[pid] = callback

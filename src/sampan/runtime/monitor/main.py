@@ -90,7 +90,7 @@ class ContainerMonitor:
             return None
         if "driver" not in settings:
             return LogFile(**settings, expect=self.children.expect)
-        from sampan.runtime.monitor.logqueue import QueueWriter  # most monitors do without
+        from sampan.runtime.monitor.logqueue import QueueWriter  # most monitors don't need it
 
         cache = settings.pop("cache")
         file = LogFile(**cache, expect=self.children.expect) if cache else None
@@ -227,9 +227,9 @@ class ContainerMonitor:
             self._abandon(control, request, f"{type(error).__name__}: {error}")
 
     def _create(self, control: ControlChannel, request: Request) -> None:
-        """Create and start the container in the runtime, and answer when it runs."""
+        """Create and start the container in the runtime, and reply once it runs."""
         starter = ProcessLauncher(self.runtime, self.children, self.stdio, "init")
-        moments = [time.monotonic_ns()]  # before and between the calls of the runtime, and after
+        moments = [time.monotonic_ns()]  # before `create`, after it, and after `start`
 
         def created(error: str | None) -> None:
             if error is not None:
@@ -261,7 +261,7 @@ class ContainerMonitor:
         )
 
     def _abandon(self, control: ControlChannel, request: Request, error: str) -> None:
-        """Delete a container whose launch failed, then answer the request with the error."""
+        """Delete a container whose launch failed, then reply with the error."""
         self._state = "failed"
 
         def deleted(_code: int, _text: str) -> None:
@@ -275,7 +275,7 @@ class ContainerMonitor:
         self.runtime.capture(["delete", "--force", self.id], deleted)
 
     def _answer_asking(self) -> None:
-        """Answer the requests for the state that came during the launch."""
+        """Reply to the state requests that arrived during the launch."""
         for control, request in self._asking:
             control.reply(request, ok=self._describe())
         self._asking = []
@@ -287,7 +287,7 @@ class ContainerMonitor:
             self._end(*self._early_exit)
 
     def _end(self, code: int, exited_ns: int) -> None:
-        """Note the exit and drain the output; `_record` follows within `OUTPUT_GRACE_S`."""
+        """Record the exit and drain output; `_finalize_exit` follows within the grace period."""
         self._state = "draining"
         self.loop.guard(self._oom.check)
         self._exit = {
@@ -314,14 +314,14 @@ class ContainerMonitor:
         self.loop.guard(self.stdio.finish)
         self._exit["exited_ns"] = time.time_ns()  # after the last log line, to separate the runs
         self._tell({"event": "exit", **self._exit})
-        self.loop.guard(exitfile.write, ".", self._exit)  # no space, say
+        self.loop.guard(exitfile.write, ".", self._exit)  # may fail on a full disk
         if self._quick.delete(self.id):
             self._on_deleted(0, "")
         else:
             self.runtime.capture(["delete", "--force", self.id], self._on_deleted)
 
     def _on_deleted(self, code: int, text: str) -> None:
-        """Report the container as gone once the runtime's `delete` has ended with `code`."""
+        """Report the container as gone once the runtime's `delete` has exited with `code`."""
         self._state = "gone"
         self._listener.close()
         self._tell({"event": "gone", "error": text if code else ""})
@@ -348,7 +348,7 @@ class ContainerMonitor:
         del self._execs[name]
         self._tell({"event": "exec-exit", "id": name, "code": code})
 
-    # -- the end
+    # -- shutdown
 
     def _on_output_changed(self) -> None:
         """Record the exit once the container's output has ended, and quit if all is done."""

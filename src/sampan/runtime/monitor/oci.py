@@ -2,7 +2,7 @@
 
 Each call is a child process with its own exit callback; nothing here waits. Errors are what the
 runtime prints on stderr (its log goes to /dev/null: runc then prints plain text). With a terminal
-the runtime connects to a socket of ours and passes the pty's master.
+the runtime connects to our console socket and passes the pty's master.
 """
 
 from __future__ import annotations
@@ -43,7 +43,7 @@ class ConsoleSocket:
         self.path = f"/proc/{os.getpid()}/cwd/{name}"
 
     def receive(self) -> int:
-        """Return the pty's master once the runtime has ended; -1 if it sent none."""
+        """Return the pty's master once the runtime has exited; -1 if it sent none."""
         try:
             fd, _ = self._listener._accept()  # type: ignore[attr-defined]  # noqa: SLF001 - no socket object
         except BlockingIOError:
@@ -72,7 +72,7 @@ class ConsoleSocket:
 
 
 def _set_priority(pid: int, *, is_first: bool) -> None:
-    """Give the process real-time scheduling priority, if that is allowed, or take it away."""
+    """Enable or disable real-time scheduling for the process, ignoring errors."""
     policy = (os.SCHED_FIFO if is_first else os.SCHED_OTHER) | os.SCHED_RESET_ON_FORK
     try:
         os.sched_setscheduler(pid, policy, os.sched_param(int(is_first)))
@@ -83,8 +83,8 @@ def _set_priority(pid: int, *, is_first: bool) -> None:
 class Runtime:
     """Runs the OCI runtime, with `argv` as the prefix of every command.
 
-    `program` is the descriptor of a sealed copy to execute (runtime/sealed_programs.py), or -1 to
-    execute `argv[0]`.
+    `runtime_fd` is the descriptor of a sealed copy to execute (runtime/sealed_programs.py), or -1
+    to execute `argv[0]`.
     """
 
     def __init__(self, argv: list[str], children: Children, program: int = -1) -> None:
@@ -100,9 +100,9 @@ class Runtime:
         *,
         first: bool = False,
     ) -> None:
-        """Start a call with `fds` as 0, 1, 2 and give its exit code to `done`.
+        """Spawn the runtime with `fds` as 0, 1, 2, and pass its exit code to `on_exit`.
 
-        The code is 125 if the runtime cannot be spawned. `first` gives the runtime, but not its
+        The code is 125 if the runtime cannot be spawned. `realtime` gives the runtime, but not its
         children, real-time priority: crun sets an exec's terminal size while the program starts,
         and must win that race.
         """
@@ -134,7 +134,7 @@ class Runtime:
         self._children.expect(pid, done)
 
     def capture(self, arguments: list[str], done: Callable[[int, str], None]) -> None:
-        """Start a call without input, and give its exit code and stderr to `done`."""
+        """Spawn the runtime without input, and pass its exit code and stderr to `on_exit`."""
         try:
             null = os.open("/dev/null", os.O_RDWR | os.O_CLOEXEC)
         except OSError as error:  # too many open files

@@ -1,8 +1,8 @@
 """Report when a container's memory runs out, and count its OOM kills.
 
 `path` is the cgroup's memory.oom_control (version 1) or memory.events (version 2). Version 1
-signals an eventfd whenever memory is out, also where the OOM killer is switched off; version 2
-makes the file itself ready (POLLPRI), for other events too, so there kills are counted.
+signals an eventfd whenever memory runs out, even if the OOM killer is disabled; version 2
+makes the file itself ready (POLLPRI), for other events too, so kills are counted to detect an OOM.
 """
 
 from __future__ import annotations
@@ -22,9 +22,10 @@ _V1_NAME = "memory.oom_control"
 
 
 class OomWatch:
-    """A watch of the cgroup's file at `path` that calls `tell` whenever memory runs out.
+    """Watches the cgroup's file at `path`, and calls `on_oom` whenever memory runs out.
 
-    `told_ns` is the last such time, and `is_at_limit` whether the group's own limit was the cause.
+    `last_oom_ns` is the last such time, and `is_at_limit` whether the cgroup's own limit was the
+    cause.
     """
 
     def __init__(self, loop: Loop, path: str, tell: Callable[[], object]) -> None:

@@ -62,7 +62,7 @@ class AttachedClient:
         return not self.closed and self._queued > MEMORY_BYTES and self._spool < 0
 
     def start(self) -> None:
-        """Begin to send output; call it once the client's request has been answered."""
+        """Begin to send output; call it after the reply to the client's request."""
         self._started = True
         self._flush()
 
@@ -75,7 +75,7 @@ class AttachedClient:
         self._update_events()
 
     def push(self, data: bytes) -> None:
-        """Queue output for the client and send what it takes now."""
+        """Queue output for the client, and send as much as possible without blocking."""
         if self.closed:
             return
         if self._spool >= 0:
@@ -150,6 +150,7 @@ class AttachedClient:
         self._changed(self)
 
     def _end_input(self) -> None:
+        """Stop reading stdin, and signal EOF to `on_input` with b""."""
         sink, self.on_input = self.on_input, None
         self._reading = False
         self._update_events()
@@ -157,7 +158,7 @@ class AttachedClient:
             sink(b"")
 
     def _update_events(self) -> None:
-        """Poll the socket for input if that is read, and for room if output waits."""
+        """Poll the socket for reading while input is enabled, and for writing if output waits."""
         if not self.closed:
             events = READ if self._reading else 0
             if self._started and (self._queue or self._spool_written > self._spool_read):
@@ -230,7 +231,7 @@ class AttachedClient:
         self._update_events()
 
     def _refill(self) -> bool:
-        """Take the next piece of the spool into memory; drop the spool when it's read."""
+        """Queue the next chunk of the spool file; at its end, close it and return False."""
         if self._spool < 0:
             return False
         data = os.pread(self._spool, CHUNK_BYTES, self._spool_read)

@@ -1,8 +1,9 @@
 """Launch a container's init process or an exec through the OCI runtime.
 
 A `ProcessLauncher` runs one runtime call (`create` or `exec --detach`) with the process's own
-stdio, collects the pid it leaves behind and, for a terminal, the pty. Its outcome is given to
-`done` exactly once: an error text, or None with `pid` set; then, later, the exit code to `exited`.
+stdio, collects the pid it leaves behind and, for a terminal, the pty. It calls `on_started` exactly
+once, with an error text, or with None after setting `pid`. After a successful start, it later
+passes the exit code to `on_exit`.
 """
 
 from __future__ import annotations
@@ -39,7 +40,7 @@ class ProcessLauncher:
         exited: Callable[[int], None],
         first: bool = False,
     ) -> None:
-        """Call `runtime <verb> <our options> <operands>`; `first` as in oci.py."""
+        """Call `runtime <subcommand> <options> <operands>`; `realtime` is as in oci.py."""
         options = ["--pid-file", os.path.abspath(self._pid_file)]
         if self._console is not None:
             options += ["--console-socket", self._console.path]
@@ -47,7 +48,7 @@ class ProcessLauncher:
         def finished(code: int) -> None:
             try:
                 error = self._finish(code)
-            except OSError as failure:  # too many files, say
+            except OSError as failure:  # such as too many open files
                 error = self.stdio.abort() or str(failure.strerror)
             done(error)
             if error is None:

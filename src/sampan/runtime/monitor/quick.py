@@ -1,7 +1,7 @@
-"""Do the work of `crun start` and `crun delete` in the monitor, to save two processes a container.
+"""Do the work of `crun start` and `crun delete` in the monitor, to save two spawns per container.
 
-Most of what these two calls take is loading the program and reading the configuration again. The
-container itself has been made by `crun create`, and waits at a pipe for one byte:
+These two calls spend most of their time loading the program and reading the configuration again.
+The container itself was created by `crun create`, and waits on a FIFO for one byte:
 
     <root>/<id>/exec.fifo    read by the container's process; gone once it has been started
     <root>/<id>/             crun's state; without it crun doesn't know the container
@@ -32,7 +32,7 @@ class QuickRuntime:
         self._cgroups = cgroups
 
     def start(self, container: str) -> bool:
-        """Let a created container begin. Return False if `crun start` has to do it."""
+        """Start a created container. Return False if `crun start` has to do it."""
         if not self._root:
             return False
         fifo = f"{self._root}/{container}/exec.fifo"
@@ -82,7 +82,7 @@ def _remove_group(folder: str) -> None:
 
 
 def _is_empty(folder: str) -> bool:
-    """Return whether no process is left in a group of version 2, which may have gone already."""
+    """Return whether a cgroup v2 has no processes, or no longer exists."""
     try:
         with open(f"{folder}/cgroup.events", "rb") as source:
             return b"populated 0" in source.read()

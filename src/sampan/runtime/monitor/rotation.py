@@ -3,10 +3,11 @@
     <log>                   being written
     <log>.1 <log>.2.gz ...  predecessors, newest first
     <log>.gz.part           being compressed, by a child process
-    <log>.follower-<x>/     made and locked (flock) by a reader that follows the log. Every file is
-                            linked into it before it's rotated, under a name that sorts by age; the
-                            reader removes what it has taken. So a reader that is slower than the
-                            rotation misses nothing; what it may keep from being deleted is bounded.
+    <log>.follower-<x>/     created and locked (flock) by a reader that follows the log
+
+Before a file is rotated, it is hard-linked into each follower's directory, under a name that sorts
+by age. The reader removes the links that it has opened. A slow reader therefore misses nothing, up
+to a limit on the files that it may retain.
 
 Only the monitor renames files; the child only writes compressed data. An unlocked follower
 directory was left by a killed reader.
@@ -26,16 +27,16 @@ if TYPE_CHECKING:
 
     Expect = Callable[[int, Callable[[int], None]], None]
 
-LAG_BYTES = 256 << 20  # of rotated files that one slow reader may keep
+LAG_BYTES = 256 << 20  # the rotated files that one slow reader may retain
 LAG_FILES = 8192
 CLOSE_S = 0.5  # how long `close` waits for compression
 BLOCK_BYTES = 1 << 18
-_LEVEL = 1  # of zlib: logs are repetitive, and the container's own work comes first
+_LEVEL = 1  # logs are repetitive, and the container's own work comes first
 _NICE = 10
 
 
 class LogRotator:
-    """The rotation of one log. Without `expect`, which reports a child's end, call `settle`."""
+    """The rotation of one log. Without `expect`, which reports a child's exit, call `settle`."""
 
     def __init__(
         self, path: str, *, max_files: int, compress: bool, expect: Expect | None = None
@@ -83,7 +84,7 @@ class LogRotator:
                 time.sleep(0.002)
 
     def settle(self, *, wait: bool = True) -> None:
-        """Collect the compressing child's status, and put its file in place."""
+        """Reap the compressing child, and install its file if it succeeded."""
         if not self._child:
             return
         try:
@@ -190,7 +191,10 @@ def hand_over(path: str) -> None:
 
 
 def _link(path: str, follower: str) -> None:
-    """Link the log into a follower's directory unless it lags too far; remove a dead one's."""
+    """Link the log into a follower's directory, unless the follower lags too far behind.
+
+    Removes the directory of a dead follower. Ignores errors.
+    """
     import fcntl  # only with followers
 
     try:
@@ -201,7 +205,7 @@ def _link(path: str, follower: str) -> None:
         waiting = os.listdir(fd)
         try:
             fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        except BlockingIOError:  # alive
+        except BlockingIOError:  # the follower is alive
             size = os.stat(path).st_size
             if len(waiting) < min(LAG_FILES, max(2, LAG_BYTES // max(1, size))):
                 os.link(path, f"{follower}/{time.monotonic_ns():020d}")
@@ -209,7 +213,7 @@ def _link(path: str, follower: str) -> None:
         for name in waiting:
             os.unlink(f"{follower}/{name}")
         os.rmdir(follower)
-    except OSError:  # the reader takes or removes things at the same time; or a full disk
+    except OSError:  # a concurrent removal by the reader, or a full disk
         return
     finally:
         os.close(fd)

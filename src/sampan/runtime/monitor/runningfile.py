@@ -1,4 +1,4 @@
-"""The record of the container's process, for a daemon that finds its monitor silent or gone.
+"""The record of the container's process, for a daemon whose monitor is unresponsive or gone.
 
     {"pid": 123, "tick": 456, "started_ns": 789}
 
@@ -18,7 +18,7 @@ def write(pid: int, started_ns: int) -> None:
         record = {"pid": pid, "tick": _read_start_tick(pid), "started_ns": started_ns}
         files.write(NAME, plainjson.encode(record).encode())
     except OSError:
-        return  # it has ended; or no space
+        return  # the process has exited, or the disk is full
 
 
 def _read_start_tick(pid: int) -> int:

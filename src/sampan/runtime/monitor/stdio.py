@@ -1,7 +1,7 @@
 """The standard streams of one process: pipes or a terminal, the log, attached clients, stdin.
 
     container --pipe/pty--> Source --> log file
-                                   \\-> outlets (one a client, 8-byte frames unless terminal)
+                                   \\-> attached clients (8-byte frames unless terminal)
     clients --> Stdin --pipe/pty--> container
 
 Invariants: a client gets, in order, everything read after it attached. The log gets everything.
@@ -53,7 +53,7 @@ def read_now(fd: int) -> str:
 
 
 class Stdio:
-    """A process's streams: made before the process, connected by `connect`, ended by `drain`."""
+    """A process's streams. Create them before the process, `connect`, then `drain`, `finish`."""
 
     def __init__(
         self,
@@ -68,7 +68,7 @@ class Stdio:
         self.terminal = terminal
         self.outlets: list[AttachedClient] = []
         self.finished = False
-        self.on_change: Callable[[], object] = _do_nothing  # the output ended, or a client went
+        self.on_change: Callable[[], object] = _do_nothing  # on EOF or when a client leaves
         self._loop = loop
         self._stdin_once = stdin_once and not terminal
         self._open_stdin = open_stdin
@@ -86,7 +86,7 @@ class Stdio:
         self._make_pipes()
 
     def _make_pipes(self) -> None:
-        null = os.dup(0)  # not /dev/null itself, which the runtime would give away
+        null = os.dup(0)  # not /dev/null itself, which the runtime would chown
         if self.terminal:  # only the runtime itself writes here
             self._pipes[STDERR], err_write = os.pipe2(os.O_CLOEXEC)
             self._child_ends = (null, os.dup(null), err_write)
@@ -144,7 +144,7 @@ class Stdio:
     def attach(
         self, sock: _socket.socket, *, streams: frozenset[int], stdin: bool
     ) -> AttachedClient:
-        """Add a client and return its outlet, which sends nothing before its `start`."""
+        """Add and return a client, which is sent nothing before its `start`."""
         outlet = AttachedClient(
             self._loop,
             sock,
@@ -259,7 +259,7 @@ class Stdio:
                 self._loop.change(fd, 0 if held else READ)
 
     def _end_source(self, fd: int) -> None:
-        """Close an output pipe or terminal that has ended, and report if it was the last."""
+        """Close an output pipe or terminal, and call `on_change` if it was the last."""
         del self._sources[fd]
         self._loop.forget(fd)
         os.close(fd)
@@ -278,7 +278,7 @@ class Stdio:
         self._hold()
 
     def _on_input(self, data: bytes) -> None:
-        """Pass a client's input to the process; b"" ends stdin if it is for one client only."""
+        """Pass a client's input to the process; b"" closes stdin if `stdin_once` is set."""
         if self._stdin is None:
             return
         if data:
@@ -288,7 +288,7 @@ class Stdio:
         self._update_input()
 
     def _update_input(self) -> None:
-        """Let the attached clients send input only while the process's stdin has room."""
+        """Let the attached clients send input only while the stdin buffer has space."""
         wanted = self._stdin is not None and self._stdin.has_room
         for outlet in self.outlets:
             outlet.read_input(wanted)

@@ -2,9 +2,9 @@
 
 Run by the daemon as `python -I -S .../sampan/runtime/monitor/zygote.py FD [PROCS ...]`, FD being
 one end of a socket pair. A message is the path of a state directory together with one or two
-descriptors: the new monitor's first control connection, over which the answer comes, and the OCI
+descriptors: the new monitor's first control connection, which carries the response, and the OCI
 runtime's program. Everything a monitor needs is imported here, before the first fork, and frozen,
-so that monitors share its memory. The zygote ends when the daemon does; the monitors stay.
+so that monitors share its memory. The zygote exits with the daemon; the monitors keep running.
 
 PROCS are the `cgroup.procs` files of the monitors' cgroups. In the daemon's cgroup, systemd would
 report surviving monitors as leftovers of an unclean shutdown.

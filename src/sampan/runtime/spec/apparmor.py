@@ -1,12 +1,12 @@
 """AppArmor profiles of containers.
 
-    asked for            kernel with AppArmor          kernel without
-    nothing              docker-default                nothing
-    nothing, privileged  unconfined                    nothing
-    docker-default       that                          nothing, with a warning
-    unconfined           that                          nothing
-    any other            that; the start fails if      refused: who asks for a profile must not
-                         it isn't loaded               believe to have it
+    requested            kernel with AppArmor          kernel without
+    none                 docker-default                none
+    none, privileged     unconfined                    none
+    docker-default       docker-default                none, with a warning
+    unconfined           unconfined                    none
+    any other            that profile; the start       rejected, so that the user doesn't
+                         fails if it isn't loaded      assume that it applies
 
 AppArmor support is fixed until a reboot, but the set of loaded profiles is not. docker-default is
 loaded when a container needs it, unless Docker or an administrator has already loaded a version. If

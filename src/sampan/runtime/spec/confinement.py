@@ -1,6 +1,6 @@
 """Adapt a runtime specification to an engine that is root of a user namespace only. Pure.
 
-linux/privileges.py says what the kernel forbids there.
+linux/privileges.py describes what the kernel forbids there.
 """
 
 from collections.abc import Iterable
@@ -36,7 +36,8 @@ def confine(spec: dict[str, Any], privileges: Privileges, devices: Iterable[Devi
     for fstype, (kind, name) in _OWNED.items():
         if kind not in own and name in privileges.foreign:
             spec["mounts"] = _use_hosts_mount(spec["mounts"], fstype)
-    # Runtimes can't make nodes either: they bind the host's, but look for it under the new name.
+    # Runtimes can't create device nodes either: they bind-mount the host's, but look for it under
+    # the container path. So bind renamed devices explicitly.
     renamed = {device.path: device.source for device in devices if device.source}
     linux["devices"] = [node for node in linux["devices"] if node["path"] not in renamed]
     spec["mounts"] += [_bind(source, path, ["bind"]) for path, source in renamed.items()]

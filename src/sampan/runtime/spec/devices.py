@@ -1,4 +1,4 @@
-"""Device nodes for containers: what `--device` and `--privileged` stand for on this host.
+"""Device nodes for containers: what `--device` and `--privileged` expand to on this host.
 
 Reads /dev; everything else about devices is pure and in spec_builder.
 """
@@ -73,7 +73,7 @@ def list_host_devices() -> tuple[Device, ...]:
 
 def _list_below(folder: Path, target: str, access: str) -> Iterator[Device]:
     """Yield the device nodes below the host's directory, as they appear under `target`."""
-    if not os.access(folder, os.R_OK | os.X_OK):  # closed to a user namespace
+    if not os.access(folder, os.R_OK | os.X_OK):  # inaccessible in a user namespace
         return
     with os.scandir(folder) as listed:
         entries = sorted(listed, key=lambda entry: entry.name)

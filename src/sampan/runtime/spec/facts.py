@@ -73,15 +73,15 @@ class HostLimits(Struct, frozen=True, kw_only=True):
     capabilities: frozenset[str] = frozenset(CAPABILITIES)
     unsupported: frozenset[str] = frozenset()  # fields of Resources that can't have an effect
     cpu_count: int = 1
-    cpus: str = "0"  # a list as cpuset has it: "0-3,8"
+    cpus: str = "0"  # in cpuset's list format: "0-3,8"
     memory_nodes: str = "0"
     memory_bytes: int = 0
     machine: str = "x86_64"
     kernel: tuple[int, int] = (5, 10)
     oom_score_adj: int = 0
-    hard_limits: Mapping[str, int] = field(default_factory=dict)  # RLIMIT_X: own; -1 unlimited
-    most_open_files: int = 1 << 20  # fs.nr_open: nobody's limit may be higher
-    apparmor: bool = False  # the kernel has it
+    hard_limits: Mapping[str, int] = field(default_factory=dict)  # by RLIMIT_X; -1 is unlimited
+    most_open_files: int = 1 << 20  # fs.nr_open, the ceiling for every process
+    apparmor: bool = False  # enabled in the kernel, and usable
     thermal_paths: tuple[str, ...] = ()  # masked like Docker's list, where they exist
     privileges: Privileges = FULL
 
@@ -91,7 +91,7 @@ class HostLimits(Struct, frozen=True, kw_only=True):
 
     @classmethod
     def detect(cls, layout: CgroupLayout) -> "HostLimits":
-        """Read the facts of the calling process and its machine."""
+        """Read the limits of the calling process and its host."""
         major, minor = re.findall(r"\d+", platform.release())[:2]
         privileges = read_privileges()
         return cls(

@@ -1,7 +1,8 @@
 """Resource limits: defaults, validation with dockerd's messages, and clamping. Pure.
 
-`fill_defaults` adds the values that Docker derives, such as swap being twice the memory. `check`
-rejects invalid limits and returns warnings. `build_resources` creates the OCI object.
+`fill_defaults` adds the values that Docker derives, such as swap being twice the memory.
+`check_host_settings` rejects invalid limits and returns warnings. `build_resources` creates the OCI
+object.
 """
 
 import re
@@ -22,11 +23,11 @@ _DEVICE_RULE = re.compile(r"([acb]) ([0-9]+|\*):([0-9]+|\*) ([rwm]{1,3})")
 _DEVICE_MODE = re.compile(r"[rwm]{1,3}")
 
 _MOST_SHARES = 1 << 18  # cgroup v1 clamps to this; on v2, crun before 1.23 fails above it
-_DELEGATED = "run.oci.delegate-cgroup"  # crun(1): makes that group as it is written
+_DELEGATED = "run.oci.delegate-cgroup"  # crun(1): creates this cgroup path unchecked
 
 
 def fill_defaults(host: HostSettings) -> HostSettings:
-    """Return the settings with Docker's values for the limits that the client left open."""
+    """Return the settings with Docker's values for the limits that the client left unset."""
     changes: dict[str, Any] = {}
     if host.Memory > 0 and host.MemorySwap == 0:
         changes["MemorySwap"] = host.Memory * 2
@@ -145,7 +146,7 @@ def _check_cpu(wanted: Resources, facts: HostLimits) -> None:
 
 
 def _check_cpuset(name: str, what: str, asked: str, available: str) -> None:
-    """Raise InvalidArgument unless `asked`, a list like "0-2,7", is a part of `available`."""
+    """Raise InvalidArgument unless `requested`, like "0-2,7", is a subset of `available`."""
     if not asked:
         return
     ranges = _parse_ranges(asked)
@@ -193,7 +194,10 @@ def choose_capabilities(
 
 
 def _check_known(names: Iterable[str], field: str) -> set[str]:
-    """Return the capabilities as `CAP_` names or ALL; refuse unknown ones, naming `field`."""
+    """Normalize capabilities to `CAP_` names or ALL.
+
+    Raises InvalidArgument, naming `field`, for an unknown capability.
+    """
     known_names = set()
     for name in names:
         upper = name.upper()
@@ -214,7 +218,7 @@ def list_default_ulimits(defaults: Mapping[str, Any], facts: HostLimits) -> Iter
 
 
 def build_rlimits(limits: Iterable[Ulimit], facts: HostLimits) -> list[dict[str, Any]]:
-    """Return the limits in OCI's form, as far as the daemon may set them."""
+    """Return the limits in OCI's form, clamped to what the daemon may set."""
     return [
         {
             "type": RLIMITS[limit.Name],

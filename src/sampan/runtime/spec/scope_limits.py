@@ -15,7 +15,7 @@ _UNTIL_IT_ENDS = "true"
 
 
 def tell_systemd(group: str, limits: CgroupLimits) -> None:
-    """Set the limits on the group's scope, if systemd made the group. Raises Internal."""
+    """Set the limits on the cgroup's systemd scope, if it has one. Blocks. Raises Internal."""
     properties = list_properties(limits) if scopes.is_scope(group) else {}
     if not properties:
         return

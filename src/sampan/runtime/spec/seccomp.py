@@ -2,8 +2,8 @@
 
 A profile in Docker's format (the built-in one, or a file given by `--security-opt seccomp=`) has
 conditions on capabilities, architecture and kernel; OCI's has none. `resolve` is pure.
-`SeccompPrograms` compiles resolved profiles, keeps the latest, and hands them to crun, which spends
-about 15 ms on one otherwise; other runtimes compile for themselves.
+`SeccompPrograms` compiles and caches resolved profiles, and passes them to crun, which would
+otherwise spend about 15 ms compiling; other runtimes compile for themselves.
 """
 
 import base64

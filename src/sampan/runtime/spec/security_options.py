@@ -2,7 +2,7 @@
 
     seccomp=unconfined|builtin|<profile's text>     no-new-privileges[=BOOL]
     apparmor=<profile>                              writable-cgroups[=BOOL]
-    label=<anything>: no effect, as where SELinux is off
+    label=<anything>: no effect, as if SELinux were off
     systempaths=unconfined: the docker CLI sends empty lists of paths instead
 
 `check` validates requests. The other functions read stored, validated options, and never fail.
@@ -55,7 +55,7 @@ def find(options: Iterable[str] | None, wanted: str) -> str | None:
 
 
 def is_on(options: Iterable[str] | None, wanted: str, *, default: bool = False) -> bool:
-    """Return the boolean value of the security option `wanted`, or `default`."""
+    """Return the boolean value of a security option, or `default` if it isn't set."""
     return BOOLEANS.get(find(options, wanted) or "", default)
 
 

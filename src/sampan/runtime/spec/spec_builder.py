@@ -26,7 +26,7 @@ from sampan.runtime.spec.facts import HostLimits
 from sampan.runtime.spec.scope_properties import annotate
 from sampan.wire.containers import HostSettings, Ulimit
 
-OCI_VERSION = "1.0.2"  # what both crun 1.8 and runc 1.1 take
+OCI_VERSION = "1.0.2"  # accepted by both crun 1.8 and runc 1.1
 HOST = "host"
 PRIVATE = ""
 _PING_GROUPS = "net.ipv4.ping_group_range"
@@ -75,7 +75,7 @@ class SpecInput(Struct, frozen=True, kw_only=True):
     namespaces: SpecNamespaces = field(default_factory=SpecNamespaces)
     terminal: bool = False
     console_size: tuple[int, int] = (0, 0)  # rows, columns
-    shm_path: str = ""  # a shared /dev/shm; empty: a tmpfs of its own; "none": no /dev/shm
+    shm_path: str = ""  # a shared /dev/shm; empty: a private tmpfs; "none": no /dev/shm
     init_path: str = ""  # the host's tini: becomes the first process
     apparmor: str = ""  # the profile; "" where there is none
     seccomp: dict[str, Any] | None = None  # OCI's form
@@ -183,7 +183,7 @@ def _build_mounts(wanted: SpecInput) -> list[dict[str, Any]]:
         if place in taken or ("/dev" in taken and place.startswith("/dev/")):
             continue
         if place == "/dev/mqueue" and wanted.ids and wanted.namespaces.ipc == HOST:
-            continue  # the host's own; programs have their queues without it
+            continue  # it belongs to the host; message queues work without the mount
         if place == "/dev/shm":  # noqa: S108 - a mount point inside the container
             if wanted.shm_path != "none":
                 mounts.append(_build_shm(wanted, mount))
@@ -316,15 +316,15 @@ def _render_device(device: Device) -> dict[str, Any]:
 
 
 def _choose_paths(host: HostSettings, own: list[str] | None, default: list[str]) -> list[str]:
-    """Return the paths to mask or to make read-only: none if privileged, else own or default."""
+    """Return the masked or read-only paths: none if privileged, else `explicit` or default."""
     return [] if host.Privileged else list(default if own is None else own)
 
 
 def build_default_sysctls(ids: IdMap | None) -> dict[str, str]:
-    """Return the settings of a new network namespace, whose groups are those of `ids`."""
+    """Return the sysctls of a new network namespace, with ping limited to mapped groups."""
     sysctls = dict(load_defaults()["sysctls"])
     if ids:
-        sysctls[_PING_GROUPS] = f"0 {ids.last_gid}"  # others don't exist there
+        sysctls[_PING_GROUPS] = f"0 {ids.last_gid}"  # higher GIDs are unmapped
     return sysctls
 
 

@@ -89,7 +89,7 @@ _FEATURES: Mapping[str, str] = {  # as `docker info` names them
 
 
 def list_lacks(unsupported: Collection[str]) -> list[str]:
-    """Return the warnings with which dockerd's `info` ends where limits have no effect."""
+    """Return dockerd's `info` warnings for the unsupported limits."""
     return [
         f"WARNING: No {text} support" for name, text in _FEATURES.items() if name in unsupported
     ]

@@ -31,7 +31,7 @@ from sampan.store.trees.decompress import Compression, detect, open_decompressed
 from sampan.store.trees.members import clean_parts
 
 MAX_DOCUMENT = 16 << 20
-MAX_DOCUMENTS = 64 << 20  # with the names of all members
+MAX_DOCUMENTS = 64 << 20  # includes the names of all members
 _MEMBER_BYTES = 200  # memory overhead per member, excluding its name
 _MAX_LINKS = 10
 _TOP = frozenset({oci_layout.MANIFEST, oci_layout.INDEX, oci_layout.REPOSITORIES})
@@ -39,7 +39,7 @@ _USTAR = slice(257, 262)
 # A digest in a layer's name may be a blob digest or a diff ID, so it is only a hint.
 _LAYER_NAME = re.compile(r"(?:sha256:)?([0-9a-f]{64})(?:\.tar|\.tar\.gz|\.tgz)?")
 
-LayerProgress = Callable[[str, int, int], None]  # name or digest, bytes so far, bytes in all
+LayerProgress = Callable[[str, int, int], None]  # name or digest, bytes read, total bytes
 
 
 class KnownLayers:
@@ -52,7 +52,7 @@ class KnownLayers:
         self._blobs: dict[Digest, Digest] | None = None
 
     def find(self, diff_id: Digest) -> Digest | None:
-        """Return the local blob of a layer, compressed or not, and keep it from gc."""
+        """Lease and return the stored blob of a layer, compressed or not; None if missing."""
         if self._blobs is None:
             self._blobs = {
                 diff_id: layer.digest
@@ -62,6 +62,7 @@ class KnownLayers:
         digest = self._blobs.get(diff_id)
         if digest is None:
             return None
+        # Lease before checking, so that gc can't remove the blob after the check.
         self._lease.add_content(digest)
         return digest if self._content.has(digest) else None
 
@@ -76,13 +77,16 @@ class ArchiveMembers(Struct):
     documents: dict[str, bytes] = field(default_factory=dict)
     layers: dict[str, IngestedLayer] = field(default_factory=dict)
     staged: dict[Digest, IngestedLayer] = field(default_factory=dict)  # by diff id, not yet used
-    known: dict[str, Digest] = field(default_factory=dict)  # blobs that were there already
+    known: dict[str, Digest] = field(default_factory=dict)  # blobs that were already stored
     empty: set[str] = field(default_factory=set)  # members without any bytes
     links: dict[str, str] = field(default_factory=dict)
     document_bytes: int = 0
 
     def resolve(self, name: str) -> str:
-        """Follow the archive's links from `name`, and return the final member's name."""
+        """Follow the archive's links from `name`, and return the final member's name.
+
+        Raises InvalidArchive if there are too many links.
+        """
         name = make_key(name)
         for _ in range(_MAX_LINKS):
             if name not in self.links:
@@ -107,6 +111,7 @@ class ArchiveMembers(Struct):
         )
 
     def keep_document(self, name: str, data: bytes) -> None:
+        """Store a JSON member in memory. Raises InvalidArchive past the memory limit."""
         self.count_bytes(len(data))
         self.documents[name] = data
 
@@ -121,7 +126,10 @@ class MemberReader(StoreUser, kw_only=True):
     """Thread-safe; `read` blocks on the stream and the disk."""
 
     def read(self, source: Readable, parts: ArchiveMembers) -> None:
-        """Fill `parts`; its staged layers are the caller's to use or drop."""
+        """Read an archive into `members`; the caller must commit or drop its staged layers.
+
+        Raises InvalidArchive, and WrongBlobDigest if a member doesn't match the digest in its name.
+        """
         _, plain = open_decompressed(source)
         reader = TarReader(plain)
         for entry in reader:
@@ -140,7 +148,7 @@ class MemberReader(StoreUser, kw_only=True):
         return self._ingest(iter(()), None, parts)
 
     def _take(self, name: str, entry: TarEntry, reader: TarReader, parts: ArchiveMembers) -> None:
-        """Read one archive member into `parts`: as a document, a new layer or an empty file."""
+        """Read one archive member into `members`: as a document, a layer or an empty file."""
         if name in _TOP or name.endswith(".json"):
             parts.keep_document(name, reader.read_all(MAX_DOCUMENT))
             return
@@ -161,7 +169,7 @@ class MemberReader(StoreUser, kw_only=True):
             parts.layers[name] = self._ingest(pieces, expected, parts)
 
     def _is_known(self, name: str, named: Digest | None, parts: ArchiveMembers) -> bool:
-        """Return whether the store has a member's layer already, and note its blob if so."""
+        """Lease and record a member's layer if it is already stored; return whether it is."""
         if named is None:
             return False
         parts.lease.add_content(named)
@@ -174,7 +182,7 @@ class MemberReader(StoreUser, kw_only=True):
     def _ingest(
         self, pieces: Iterator[Bytes], expected: Digest | None, parts: ArchiveMembers
     ) -> IngestedLayer:
-        """Store and extract a layer, and add it to `parts.staged` unless it is a duplicate."""
+        """Store and extract a layer, and add it to `members.staged` unless it is a duplicate."""
         with LayerIngest(self.content, self.snapshots, parts.lease) as ingest:
             for piece in pieces:
                 ingest.write(piece)
@@ -185,12 +193,15 @@ class MemberReader(StoreUser, kw_only=True):
 
 
 def make_key(name: str) -> str:
-    """Normalise a member's name, as if the archive were unpacked in a root of its own."""
+    """Normalize a member's name, as if the archive were unpacked in a chroot."""
     return "/".join(clean_parts(name))
 
 
 def parse_member_digest(name: str) -> Digest | None:
-    """Return the digest that a name like blobs/sha256/<hex> or <hex>.json promises."""
+    """Return the digest in a name like blobs/sha256/<hex> or <hex>.json, or None.
+
+    Raises InvalidDigest for a malformed name under blobs/sha256.
+    """
     if name.startswith(oci_layout.BLOBS):
         return parse_digest(PREFIX + name.removeprefix(oci_layout.BLOBS))
     with suppress(InvalidDigest):

@@ -70,9 +70,10 @@ def _add_names(image: PublishedImage, listed: list[tuple[str, SavedImage]]) -> P
 
 
 def _read_names(entry: Descriptor) -> Iterator[Reference]:
+    """Yield the reference in an index entry's annotations, if it has a valid one."""
     told = entry.annotations or {}
     text = told.get(oci_layout.NAME_ANNOTATION, "") or told.get(oci_layout.REF_ANNOTATION, "")
-    if "/" in text or ":" in text:  # a tag alone names nothing
+    if "/" in text or ":" in text:  # a bare tag is not a reference
         try:
             yield parse_reference(text).with_default_tag()
         except SampanError:
@@ -80,7 +81,7 @@ def _read_names(entry: Descriptor) -> Iterator[Reference]:
 
 
 def _collect(top: Descriptor, parts: ArchiveMembers) -> PublishedImage:
-    """Gather the archive's documents and images that the manifest or index `top` leads to."""
+    """Collect the archive's documents and images that are reachable from `root`."""
     images: dict[Digest, SavedImage] = {}
     documents: dict[Digest, bytes] = {}
     pending = deque([top])
@@ -107,7 +108,10 @@ def _collect(top: Descriptor, parts: ArchiveMembers) -> PublishedImage:
 
 
 def _is_image(document: Manifest, parts: ArchiveMembers) -> bool:
-    """Return whether a manifest is of a Linux image whose config and layers are available."""
+    """Return whether a manifest describes a Linux image with all its blobs available.
+
+    Leases the layers that are stored locally.
+    """
     config = parts.documents.get(blob_path(document.config.digest))
     if config is None or document.config.mediaType not in mediatypes.CONFIGS:
         return False
@@ -121,7 +125,7 @@ def _is_image(document: Manifest, parts: ArchiveMembers) -> bool:
 
 
 def _is_of_archive(document: Manifest, parts: ArchiveMembers) -> bool:
-    """Return whether `docker save` wrote this manifest for the archive alone."""
+    """Return whether `docker save` generated this manifest only for the archive."""
     plain = any(layer.mediaType in mediatypes.PLAIN_LAYERS for layer in document.layers)
     return oci_layout.MANIFEST in parts.documents and (plain or not document.layers)
 

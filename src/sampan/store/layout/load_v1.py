@@ -24,7 +24,7 @@ _CONFIG = "/json"
 _ESCAPES = ((b"<", rb"\u003c"), (b">", rb"\u003e"), (b"&", rb"\u0026"))  # as Go writes JSON
 _OLD_FIELDS = frozenset({"id", "parent", "parent_id", "layer_id", "Size", "throwaway"})
 
-DiffIdOf = Callable[[str], Digest]  # of the layer under this member's name
+DiffIdOf = Callable[[str], Digest]  # member name -> diff ID of its layer
 _Names = dict[str, dict[str, str]]
 
 
@@ -33,7 +33,7 @@ class _Command(msgspec.Struct, frozen=True):
 
 
 class _Config(msgspec.Struct, frozen=True):
-    """The members of an old config that the conversion reads."""
+    """The fields of a v1 config that the conversion reads."""
 
     parent: str | None = None
     created: str | None = None
@@ -52,7 +52,10 @@ class _Line(msgspec.Struct, frozen=True):
 
 
 def convert_images(parts: ArchiveMembers, diff_id_of: DiffIdOf) -> list[SavedImage]:
-    """Convert old images, parents first, adding their new configs to `parts`."""
+    """Convert v1 images, parents first, and add their new configs to `members`.
+
+    Raises InvalidArchive, and Conflict if an image has too many layers.
+    """
     old = {
         name.removesuffix(_CONFIG): data
         for name, data in parts.documents.items()
@@ -117,7 +120,7 @@ def _make_entry(config: _Config) -> dict[str, str]:
 
 
 def _encode(config: dict[str, Any], line: _Line) -> bytes:
-    """Encode a pre-1.10 image's config in today's form, with the layers and history of `line`."""
+    """Encode a v1 config in the current format, with the layers and history of `chain`."""
     kept = {key: value for key, value in config.items() if key not in _OLD_FIELDS}
     kept["rootfs"] = {"type": "layers", "diff_ids": line.diff_ids}
     kept["history"] = line.history
@@ -128,7 +131,10 @@ def _encode(config: dict[str, Any], line: _Line) -> bytes:
 
 
 def _group_names_by_id(repositories: bytes, known: set[str]) -> dict[str, list[str]]:
-    """Parse the `repositories` file into `name:tag` lists by old image id, each one `known`."""
+    """Parse the `repositories` file into `name:tag` lists by v1 image ID.
+
+    Raises InvalidArchive for an ID that is not in `image_ids`.
+    """
     names_by_id: dict[str, list[str]] = {}
     for name, tags in _parse(documents.REPOSITORIES, repositories, _Names).items():
         for tag, old_id in tags.items():
@@ -139,6 +145,7 @@ def _group_names_by_id(repositories: bytes, known: set[str]) -> dict[str, list[s
 
 
 def _parse(name: str, data: bytes, kind: type[Any]) -> Any:
+    """Decode the JSON member `name` as `kind`. Raises InvalidArchive."""
     try:
         return msgspec.json.decode(data, type=kind)
     except (msgspec.DecodeError, RecursionError) as error:

@@ -40,7 +40,10 @@ class ImageSaver:
         out: Writable,
         published: Sequence[PublishedCopy] = (),
     ) -> None:
-        """Write images with the names given for each (none: only its id is saved)."""
+        """Write an archive of the images to `out`; an image without references is untagged.
+
+        Raises NotFound for a missing blob and DataLoss for a truncated one.
+        """
         _Archive(self._content, out).write(images, published)
 
 
@@ -81,7 +84,7 @@ class _Archive:
         self._writer.finish()
 
     def _add_copy(self, copy: PublishedCopy) -> None:
-        """Write the blobs of a published image as they are."""
+        """Write the blobs of a published image unchanged."""
         mtime_ns = max(copy.image.created_ns, 0) // NANOS * NANOS
         for digest in copy.blobs:
             name = documents.blob_path(digest)
@@ -95,7 +98,7 @@ class _Archive:
             self._add_link(diff_id, documents.blob_path(layer.digest))
 
     def _add_image(self, image: Image) -> Descriptor:
-        """Write an image's config, its plain layers and a manifest of them."""
+        """Write an image's config, uncompressed layers and manifest; describe the manifest."""
         config = self._content.read(image.id)
         mtime_ns = max(image.created_ns, 0) // NANOS * NANOS
         self._add(documents.blob_path(image.id), config, mtime_ns)
@@ -120,6 +123,7 @@ class _Archive:
         ]
 
     def _add_layer(self, diff_id: Digest, layer: Descriptor, mtime_ns: int) -> None:
+        """Write a layer uncompressed, with its legacy symlink, unless already written."""
         name = documents.blob_path(diff_id)
         if name in self._written:
             return
@@ -157,6 +161,7 @@ class _Archive:
             return size
 
     def _add(self, name: str, data: bytes, mtime_ns: int = 0) -> None:
+        """Write a file, unless the archive already has one with this name."""
         if name not in self._written:
             self._written.add(name)
             self._writer.add_bytes(
@@ -213,7 +218,7 @@ def _make_saved_image(
     references: Sequence[Reference],
     there: Mapping[Digest, Image],
 ) -> documents.SavedImage:
-    """Build the image's entry for manifest.json; `there` may supply its parent."""
+    """Build the image's manifest.json entry, with its parent if that is saved too."""
     parent = there.get(image.parent) if image.parent else None
     return documents.SavedImage(
         Config=documents.blob_path(image.id),

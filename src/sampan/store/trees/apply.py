@@ -28,7 +28,7 @@ Ahead = Callable[[Readable], AbstractContextManager[Readable]]
 
 
 class Unpacked(Struct, frozen=True):
-    """`size_bytes` is the sum of the files' sizes; `diff_id` is None if nobody hashed."""
+    """`size_bytes` is the sum of the files' sizes; `diff_id` is None if hashing was off."""
 
     diff_id: Digest | None
     size_bytes: int
@@ -72,8 +72,8 @@ def extract(
 ) -> Unpacked:
     """Unpack a layer, compressed or not, into the empty directory `root`.
 
-    A caller that hashes plain bytes itself can turn `hash_uncompressed` off. `ahead` may read
-    compressed ones in another thread. Raises InvalidArgument, DataLoss, OSError.
+    A caller that hashes an uncompressed layer itself can turn `hash_uncompressed` off. `read_ahead`
+    may read a compressed layer in another thread. Raises InvalidArgument, DataLoss, OSError.
     """
     compression, plain = open_decompressed(source)
     hashing = None

@@ -48,7 +48,7 @@ Fill = Callable[[str, "TreeWriter"], bool]
 
 
 class _Changing(TarWriter):
-    """A TarWriter that applies `change` to each entry."""
+    """A TarWriter that applies `transform` to each entry."""
 
     def __init__(self, out: Writable, change: Change) -> None:
         super().__init__(out)
@@ -59,7 +59,7 @@ class _Changing(TarWriter):
 
 
 def _clamp(latest_ns: int) -> Change:
-    """Return a change that caps each member's time at `latest_ns`."""
+    """Return a transform that caps each member's mtime at `max_mtime_ns`."""
     return lambda entry: (
         msgspec.structs.replace(entry, mtime_ns=latest_ns) if entry.mtime_ns > latest_ns else entry
     )
@@ -86,7 +86,7 @@ class TreeWriter:
         change. `fill` is called after each directory entry, and returns True if it has populated
         and written that directory's content itself.
         """
-        assert latest_ns is None or ids is None  # the one is for builds, the other for containers
+        assert latest_ns is None or ids is None  # builds clamp times, containers map IDs
         change = _clamp(latest_ns) if latest_ns is not None else ids and from_machine(ids)
         self._writer = _Changing(out, change) if change else TarWriter(out)
         self._layer = layer
@@ -107,13 +107,13 @@ class TreeWriter:
         self._add_tree(descriptor, "")
 
     def add_known(self, entry: TarEntry, data: Readable | None = None) -> None:
-        """Write an entry as given, without looking at the disk."""
+        """Write an entry without reading the disk; truncate its mtime, filter its xattrs."""
         xattrs = {key: entry.xattrs[key] for key in entry.xattrs if _is_archived(key)}
         in_seconds = entry.mtime_ns // NANOS * NANOS
         self._writer.add(msgspec.structs.replace(entry, mtime_ns=in_seconds, xattrs=xattrs), data)
 
     def add_one(self, folder: int, name: str, as_name: str) -> None:
-        """Write one name in a directory as `as_name`, with all that is below it."""
+        """Write the entry `name` of an open directory as `as_name`, recursively."""
         file_stat = os.stat(name, dir_fd=folder, follow_symlinks=False)
         if stat.S_ISDIR(file_stat.st_mode):
             descriptor = os.open(name, _DIR_FLAGS, dir_fd=folder)
@@ -140,7 +140,10 @@ class TreeWriter:
                 os.close(folder)
 
     def _visit(self, folder: int, name: str, prefix: str) -> tuple[int, str, list[str]] | None:
-        """Write one name; for a directory return its descriptor, prefix and names."""
+        """Write one entry, unless it is excluded or has vanished.
+
+        For a directory to descend into, returns its open descriptor, prefix and names.
+        """
         full = prefix + name
         if self._keep is not None and not self._keep(full):
             return None
@@ -167,7 +170,7 @@ class TreeWriter:
             self._writer.add(TarEntry(name=f"{name}/{OPAQUE_NAME}", mode=0))
 
     def _add_other(self, folder: int, name: str, full: str, file_stat: os.stat_result) -> None:
-        """Add the non-directory `name` in the open directory to the archive as `full`."""
+        """Add the non-directory `name` in the open directory as `path`; skip a socket."""
         if self._layer and is_whiteout(file_stat):
             self._writer.add(TarEntry(name=f"{full[: -len(name)]}{WHITEOUT_PREFIX}{name}", mode=0))
             return
@@ -205,6 +208,7 @@ def _open_still(name: str, folder: int) -> int | None:
 
 def _open_regular(name: str, folder: int) -> int | None:
     """Open a file for reading; return None if it is no longer a regular file."""
+    # O_PATH first: opening a FIFO or device that replaced the file could block or affect it.
     held = os.open(name, _HOLD_FLAGS, dir_fd=folder)
     try:
         if not stat.S_ISREG(os.fstat(held).st_mode):

@@ -21,8 +21,8 @@ from sampan.store.content import ContentStore
 from sampan.store.leases import Lease
 from sampan.store.trees.decompress import MAGIC_BYTES, Compression, detect, open_decompressed
 
-LEVEL = 1  # of isal: near zlib's 3 in size, several times faster
-_GZIP_WINDOW = 31  # zlib's way to ask for gzip, without a time
+LEVEL = 1  # compresses about like zlib's level 3, several times faster
+_GZIP_WINDOW = 31  # selects a gzip header, without a timestamp
 
 _OCI_TYPES = {
     Compression.PLAIN: mediatypes.OCI_LAYER,
@@ -37,7 +37,7 @@ _DOCKER_TYPES = _OCI_TYPES | {
 
 
 class Form(Struct, frozen=True):
-    """The compression for layers; `forces` also repacks those with another compression."""
+    """The compression for layers; `forces` also recompresses differently compressed ones."""
 
     compression: Compression = Compression.GZIP
     level: int | None = None
@@ -51,7 +51,7 @@ class _Packer(Protocol):
 
 
 def describe_compressed(content: ContentStore, blob: Descriptor) -> Descriptor | None:
-    """Return a blob's descriptor if it is gzip or zstd, as registries take it; else None."""
+    """Return a blob's descriptor if it is gzip or zstd, which registries accept; else None."""
     compression = _detect_compression(content, blob)
     if compression not in {Compression.GZIP, Compression.ZSTD}:
         return None
@@ -61,19 +61,22 @@ def describe_compressed(content: ContentStore, blob: Descriptor) -> Descriptor |
 
 
 def describe_layer(digest: Digest, size_bytes: int, compression: Compression) -> Descriptor:
-    """Return a descriptor of a blob that came without one: Docker's media types, OCI's for zstd."""
+    """Build a layer's descriptor, with a Docker media type, or OCI's for zstd."""
     types = _OCI_TYPES if compression is Compression.ZSTD else _DOCKER_TYPES
     media_type = types.get(compression, mediatypes.DOCKER_LAYER)
     return Descriptor(mediaType=media_type, digest=digest, size=size_bytes)
 
 
 def compress(content: ContentStore, blob: Descriptor, lease: Lease) -> Descriptor:
-    """Write a gzip blob of the same layer, which `lease` keeps."""
+    """Store a gzip copy of a layer, protected by `lease`; return its descriptor."""
     return Repacking(content, blob, lease, Form(is_oci=False)).run()
 
 
 def pack(content: ContentStore, blob: Descriptor, lease: Lease, form: Form) -> Descriptor:
-    """Return the layer in this form, writing a new blob only if needed."""
+    """Return the layer's descriptor in this format, storing a new leased blob if needed.
+
+    A gzip or zstd layer keeps its compression unless `layer_format.forces` is set.
+    """
     compression = _detect_compression(content, blob)
     is_kept = compression in _OCI_TYPES and compression is not Compression.PLAIN
     if compression is form.compression or (is_kept and not form.forces):
@@ -88,24 +91,25 @@ def _detect_compression(content: ContentStore, blob: Descriptor) -> Compression:
 
 
 class Repacking:
-    """Stores a layer again in the compression of `form`; `lease` keeps the new blob."""
+    """Stores a copy of a layer in another compression; `lease` protects the new blob."""
 
-    result: Descriptor  # once `write` has ended
+    result: Descriptor  # set when `write` is exhausted
 
     def __init__(self, content: ContentStore, blob: Descriptor, lease: Lease, form: Form) -> None:
         self._content = content
         self._blob = blob
         self._lease = lease
         self._form = form
-        self.read_bytes = 0  # of the old blob
+        self.read_bytes = 0  # read from the source blob
 
     def run(self) -> Descriptor:
+        """Write the new blob and return its descriptor. Blocks."""
         for _ in self.write():
             pass
         return self.result
 
     def write(self) -> Generator[bytes, None, None]:
-        """Write the new blob, and yield its pieces on the way; none is empty. Blocks."""
+        """Write the new blob, yielding its non-empty chunks, then set `result`. Blocks."""
         form = self._form
         packer = _PACKERS[form.compression](form.level)
         with self._content.open(self._blob.digest) as file, self._content.writer() as writer:

@@ -64,7 +64,7 @@ class _Prefixed:
 
 
 def peek(source: Readable, size: int) -> tuple[bytes, Readable]:
-    """Return a stream's first bytes (fewer at its end), and a stream that still has them."""
+    """Return a stream's first `size` bytes (fewer at EOF), and a reader that replays them."""
     beginning = b""
     while len(beginning) < size:
         piece = source.read(CHUNK)
@@ -75,7 +75,10 @@ def peek(source: Readable, size: int) -> tuple[bytes, Readable]:
 
 
 def open_decompressed(source: Readable) -> tuple[Compression, Readable]:
-    """Return a stream's compression and its plain bytes; reading raises CorruptCompression."""
+    """Return a stream's compression and a decompressing reader.
+
+    Reading corrupt data raises CorruptCompression.
+    """
     beginning, whole = peek(source, MAGIC_BYTES)
     compression = detect(beginning)
     if compression is Compression.PLAIN:
@@ -96,7 +99,7 @@ class _Decompressor(Protocol):
 
 
 class _Zstd:
-    """zstandard in that interface; its blocks bound the output (128 KiB each)."""
+    """Adapts zstandard to `_Decompressor`; its blocks bound the output (128 KiB each)."""
 
     def __init__(self) -> None:
         self._inner = zstandard.ZstdDecompressor(max_window_size=1 << 27).decompressobj()
@@ -115,7 +118,7 @@ class _Zstd:
         return not self._waiting
 
     def decompress(self, data: Bytes, max_length: int) -> bytes:
-        if data:  # only asked for when nothing waits
+        if data:  # the caller passes data only if `needs_input`
             self._waiting = memoryview(data)
         piece = self._waiting[:_ZSTD_STEP]
         self._waiting = self._waiting[_ZSTD_STEP:]
@@ -135,7 +138,7 @@ _FAILURES: tuple[type[Exception], ...] = (
     EOFError,
     lzma.LZMAError,
     zstandard.ZstdError,
-    cast("type[Exception]", igzip_lib.IsalError),  # the stub takes it for an instance
+    cast("type[Exception]", igzip_lib.IsalError),  # the type stub declares an instance
 )
 
 
@@ -162,7 +165,7 @@ class _Decompressing:
                 return chunk
 
     def _next_member(self) -> bool:
-        """Start on the stream that follows; False when there is none."""
+        """Start decompressing the next concatenated member; return False at EOF."""
         rest = self._inner.unused_data
         while True:
             rest = rest.lstrip(b"\0")

@@ -1,8 +1,8 @@
-"""Differences: what a layer directory changes against the layers below it.
+"""Compute a layer directory's changes against its lower layers, and archive trees.
 
 `list_changes` lists what `docker diff` shows. `write_layer` turns the directory of one snapshot
-back into a layer archive, `write_tree` writes a whole (mounted) tree; how is in
-store/trees/archive.py.
+back into a layer archive, and `write_tree` writes a whole (mounted) tree. See
+store/trees/archive.py for the archive format.
 """
 
 import os
@@ -19,7 +19,7 @@ from sampan.store.trees.archive import Fill, TreeWriter, is_opaque, is_whiteout
 
 
 class ChangeKind(IntEnum):
-    """Numbers of the Engine API."""
+    """The kinds of changes, numbered as in the Engine API."""
 
     MODIFIED = 0
     ADDED = 1
@@ -60,7 +60,7 @@ def list_changes(upper: Path, lowers: list[Path]) -> list[PathChange]:
 
 
 def _classify_change(entry: os.DirEntry[str], below: list[str], path: str) -> PathChange | None:
-    """Classify a layer's entry as added, modified or deleted against the directories `below`."""
+    """Classify an entry as added, modified or deleted; None for a needless whiteout."""
     was = _find(below, entry.name)
     inside = f"{path}/{entry.name}"
     if is_whiteout(entry.stat(follow_symlinks=False)):
@@ -69,7 +69,7 @@ def _classify_change(entry: os.DirEntry[str], below: list[str], path: str) -> Pa
 
 
 def _find(below: list[str], name: str) -> os.stat_result | None:
-    """Return the status of a name in the merged lower directories; None if it isn't there."""
+    """Return the stat of a name in the merged lower directories; None if it is missing."""
     for directory in below:
         try:
             file_stat = os.lstat(f"{directory}/{name}")
@@ -113,7 +113,7 @@ def _list_sorted_entries(directory: str) -> list[os.DirEntry[str]]:
     try:
         with os.scandir(directory) as entries:
             return sorted(entries, key=lambda entry: entry.name)
-    except FileNotFoundError:  # of a tree that is in use
+    except FileNotFoundError:  # removed by a running container
         return []
 
 
@@ -153,8 +153,8 @@ def write_tree(
 ) -> None:
     """Write a tree (a path or descriptor) as an archive, without its root directory.
 
-    `prefix` goes before all names. `keep` is asked for each relative path; a directory that isn't
-    kept is left out whole. `ids` are those of the tree's user namespace.
+    `prefix` is prepended to all names. `include` filters relative paths; an excluded directory is
+    skipped with its content. `ids` is the ID map of the tree's user namespace.
     """
     writer = TreeWriter(out, layer=False, prefix=prefix, keep=keep, latest_ns=latest_ns, ids=ids)
     writer.add_root(root)

@@ -1,6 +1,6 @@
 """Open and create the directories of an extraction, one path component at a time.
 
-    root -> "a" -> "b"      each by the descriptor of the one before, never through a link
+    root -> "a" -> "b"      each relative to its parent's descriptor, never via a symlink
 
 A symlink in a path is resolved inside the tree (`beneath.resolve_beneath`), and the walk restarts
 at its target. Descriptors are cached, because archive members are grouped by directory. Stale
@@ -27,8 +27,8 @@ _LARGE_BYTES = 8 << 20
 class Directories:
     """A cache of directory descriptors below `root`.
 
-    With `layer`, a directory may replace a whiteout. With `keep`, a file never replaces a
-    directory, or vice versa.
+    With `layer`, a directory may replace a whiteout. With `keep_directories`, a file never replaces
+    a directory, or vice versa.
     """
 
     def __init__(self, root: Path, *, layer: bool, keep: bool) -> None:
@@ -49,9 +49,9 @@ class Directories:
             self._freeing.join()  # its descriptor keeps the tree from being unmounted
 
     def clear(self, parent: int, name: str) -> None:
-        """Remove the file or tree with this name, to make room for a member.
+        """Remove the file or tree with this name, so that a member can replace it.
 
-        With `keep`, raises DirectoryInTheWay for a directory.
+        With `keep_directories`, raises DirectoryInTheWay for a directory.
         """
         file_stat = os.stat(name, dir_fd=parent, follow_symlinks=False)
         if stat.S_ISDIR(file_stat.st_mode):
@@ -67,7 +67,7 @@ class Directories:
                 self.forget()
 
     def _unlink_large(self, parent: int, name: str) -> None:
-        """Unlink a file, and let a thread free its blocks: that may wait for the disk."""
+        """Unlink a file, and free its blocks in a thread, because that may block."""
         if self._freeing:
             self._freeing.join()
         held = os.open(name, os.O_PATH | os.O_NOFOLLOW | os.O_CLOEXEC, dir_fd=parent)
@@ -80,8 +80,8 @@ class Directories:
     def make(self, parent: int, name: str) -> None:
         """Ensure that `name` is a directory, replacing any file or symlink.
 
-        A directory that replaces a whiteout is marked opaque. With `keep`, raises FileInTheWay
-        instead of replacing.
+        A directory that replaces a whiteout is marked opaque. With `keep_directories`, raises
+        FileInTheWay instead of replacing.
         """
         try:
             os.mkdir(name, 0o755, dir_fd=parent)
@@ -103,7 +103,10 @@ class Directories:
                 os.close(descriptor)
 
     def open(self, parts: Parts, *, create: bool = True) -> int:
-        """Return a descriptor of a directory, made if missing; the cache owns it."""
+        """Return a directory's descriptor, which the cache owns. Raises OSError.
+
+        Creates missing directories if `create`.
+        """
         if not parts:
             return self._root_fd
         known = self._open.get(parts)
@@ -120,8 +123,8 @@ class Directories:
         raise OSError(errno.ELOOP, os.strerror(errno.ELOOP))
 
     def _walk(self, parts: Parts, *, create: bool) -> int | Parts:
-        """Open a path name by name; at a symlink return the path that it leads to instead."""
-        depth = max(len(parts) - 1, 0)  # a link may lead to the tree itself: no parts
+        """Open a path component by component; at a symlink, return the resolved path."""
+        depth = max(len(parts) - 1, 0)  # `parts` is empty for a symlink to the root
         while depth and parts[:depth] not in self._open:
             depth -= 1
         current = os.dup(self._open[parts[:depth]] if depth else self._root_fd)
@@ -177,6 +180,7 @@ class Directories:
 
 
 def _has_room(folder: int, size_bytes: int) -> bool:
+    """Return whether the file system has more than twice `size_bytes` available."""
     disk = os.fstatvfs(folder)
     return disk.f_bavail * disk.f_frsize > 2 * size_bytes
 

@@ -15,7 +15,7 @@ from sampan.lib.tar.reader import TarEntry
 from sampan.linux.idmap import IdMap
 
 CAPABILITY = "security.capability"
-_REVISION_2, _REVISION_3 = 0x02000000, 0x03000000  # <linux/capability.h>: the latter has a root
+_REVISION_2, _REVISION_3 = 0x02000000, 0x03000000  # <linux/capability.h>: 3 adds a root UID
 _MAGIC = struct.Struct("<I")
 _ROOT = struct.Struct("<I")
 _BYTES_2 = 20
@@ -47,17 +47,17 @@ def outward(ids: IdMap) -> OwnerTranslation:
 
 
 def from_machine(ids: IdMap) -> Change:
-    """Return a change of entries from the host's owners to the namespace's."""
+    """Return a transform that maps an entry's owner from host IDs to namespace IDs."""
     return inward(ids).entry
 
 
 def to_machine(ids: IdMap) -> Change:
-    """Return a change of entries from the namespace's owners to the host's."""
+    """Return a transform that maps an entry's owner from namespace IDs to host IDs."""
     return outward(ids).entry
 
 
 def unmapped_to_root(ids: IdMap) -> Change:
-    """Return a change that replaces IDs unmapped in the engine's namespace with 0."""
+    """Return a transform that replaces IDs unmapped in the engine's namespace with 0."""
     return OwnerTranslation(
         lambda uid, gid: (uid if ids.has(uid, 0) else 0, gid if ids.has(0, gid) else 0),
         lambda _, value: value,
@@ -73,7 +73,7 @@ def _drop_root_uid(name: str, value: bytes) -> bytes:
 
 
 def _add_root_uid(root: int, name: str, value: bytes) -> bytes:
-    """Add the `root` uid to a file capability's xattr (version 2 to 3); keep other xattrs."""
+    """Add `root_uid` to a file capability's xattr (version 2 to 3); keep other xattrs."""
     if name != CAPABILITY or len(value) != _BYTES_2:
         return value
     flags = _MAGIC.unpack_from(value)[0] & 0xFF

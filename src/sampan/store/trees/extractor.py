@@ -54,7 +54,10 @@ _NEW_FILE = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW | os.O_CLOEXEC
 
 
 class Extractor:
-    """One tree being filled; one thread. Use as a context manager and call `finish`."""
+    """Extracts members into one tree. Not thread-safe.
+
+    Use as a context manager, and call `finish` after the last member.
+    """
 
     def __init__(
         self,
@@ -100,7 +103,7 @@ class Extractor:
         self.inodes += 1
 
     def share(self, name: str, folder: int) -> None:
-        """Hard-link `name` to the file with the same last part in the directory `folder`."""
+        """Create `name` as a hard link to the file with its base name in `directory`."""
         self._directories.trim()
         parts = self._place(name)
         parent = self._directories.open(parts[:-1])
@@ -113,7 +116,7 @@ class Extractor:
             self._directories.trim()
             try:
                 _set_times(self._directories.open(parts, create=False), self._dir_times[parts])
-            except OSError as error:  # something else has the name by now
+            except OSError as error:  # the directory may have been removed or replaced
                 if error.errno not in {errno.ENOENT, errno.ENOTDIR, errno.ELOOP}:
                     raise
 
@@ -144,13 +147,13 @@ class Extractor:
         if parts != self._into:
             self._directories.make(self._directories.open(parts[:-1]), parts[-1])
         elif not self._layer:
-            return  # a target that was there keeps its attributes
+            return  # an existing target directory keeps its attributes
         descriptor = self._directories.open(parts)
         self._set_attributes(descriptor, entry)
         self._dir_times[parts] = entry.mtime_ns
 
     def _add_file(self, parent: int, name: str, entry: TarEntry, reader: TarReader) -> None:
-        # a file that is root's in the end may have its permissions from the start
+        # A root-owned file can be created with its final permissions, which saves a chmod.
         mode = 0o600 if any(self._choose_owner(entry)) else entry.mode & 0o777
         descriptor = self._make(parent, name, lambda: os.open(name, _NEW_FILE, mode, dir_fd=parent))
         try:
@@ -185,12 +188,15 @@ class Extractor:
         )
 
     def _add_special(self, parent: int, name: str, entry: TarEntry) -> None:
-        """Create a device node or FIFO with the entry's owner, mode and time."""
+        """Create a device node or FIFO with the entry's owner, mode and time.
+
+        An engine in a user namespace skips the device nodes of layers.
+        """
         kinds = {TarKind.CHARACTER: stat.S_IFCHR, TarKind.BLOCK_DEVICE: stat.S_IFBLK}
         kind = kinds.get(entry.kind, stat.S_IFIFO)
         device = os.makedev(*entry.device) if entry.kind in kinds else 0
         if device and self._layer and read_privileges().ids:
-            return  # a user namespace can't make nodes; containers get a /dev of their own anyway
+            return  # a user namespace can't create devices; containers get their own /dev
         self._make(parent, name, lambda: os.mknod(name, kind | 0o600, device, dir_fd=parent))
         descriptor = os.open(name, os.O_PATH | os.O_NOFOLLOW | os.O_CLOEXEC, dir_fd=parent)
         try:
@@ -231,17 +237,20 @@ class Extractor:
     # --- names ------------------------------------------------------------------------------
 
     def _place(self, name: str) -> Parts:
-        """Return the parts of the path below the tree's root where the member `name` goes."""
+        """Return the path components, relative to the root, for the member `name`.
+
+        With `reject_escapes`, raises EscapingEntry for a relative name outside the target.
+        """
         strict = self._refuse_climbing and not name.startswith("/")
         return self._into + (strict_parts(name) if strict else clean_parts(name))
 
     def _make(self, parent: int, name: str, create: Callable[[], Made]) -> Made:
-        """Call `create`, removing any file that is in its way, also one that has just appeared."""
+        """Call `create`, removing any existing entry `name`, even a concurrently created one."""
         for _ in range(_ATTEMPTS):
             try:
                 return create()
             except FileExistsError:
-                with suppress(FileNotFoundError):  # another copy has removed it
+                with suppress(FileNotFoundError):  # a concurrent extraction removed it
                     self._directories.clear(parent, name)
         return create()
 
@@ -255,7 +264,8 @@ class Extractor:
     ) -> None:
         """Set owner, mode and xattrs, in this order: chown clears setuid and capabilities.
 
-        Values that `file_stat` shows to be right are skipped: looking costs a tenth of setting.
+        Values that `file_stat` shows to be right are skipped: a stat costs a tenth of a change.
+        Overlay xattrs, and those that the file system rejects, are skipped too.
         """
         owner = self._choose_owner(entry)
         if file_stat is None or (file_stat.st_uid, file_stat.st_gid) != owner:

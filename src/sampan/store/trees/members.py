@@ -58,7 +58,7 @@ def is_full(error: OSError) -> bool:
 
 
 def explain_error(error: OSError, name: str, owner: tuple[int, int] = (0, 0)) -> Exception:
-    """Turn an OSError of extracting a member into BadEntry or NoSpace, where it is one."""
+    """Convert an extraction OSError to BadEntry or NoSpace; return others unchanged."""
     ids = read_privileges().ids
     if error.errno == errno.EINVAL and ids and not ids.has(*owner):
         why = "its owner {}:{} is outside the ID range of the engine's user namespace (/etc/subuid)"
@@ -76,7 +76,7 @@ def clean_parts(name: str) -> Parts:
 
 
 def strict_parts(name: str) -> Parts:
-    """Split a member's name into components; raise EscapingEntry if it climbs out."""
+    """Split a member's name into components; raise EscapingEntry if it leaves the root."""
     parts, climbs = _split(name)
     if climbs:
         raise EscapingEntry(name)

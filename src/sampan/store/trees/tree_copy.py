@@ -45,7 +45,7 @@ AS_IT_IS = OwnerTranslation(lambda uid, gid: (uid, gid), lambda _, value: value)
 
 
 def translate_owners(source: IdMap | None, target: IdMap | None) -> OwnerTranslation:
-    """Return how file owners change between two engines; None is one that doesn't shift them."""
+    """Return the owner translation between two engines; None means no ID mapping."""
     if source == target:
         return AS_IT_IS
     if source and target:
@@ -75,13 +75,13 @@ class TreeCopy:
         self._translation = translation
         self._progress = progress
         self._links: dict[tuple[int, int], str] = {}
-        self._part = f".{secrets.token_hex(8)}.sampan-part"  # beside the file that it becomes
+        self._part = f".{secrets.token_hex(8)}.sampan-part"  # in the target's directory
         self._stack = ExitStack()
         self._source = self._open(source)
         self._target = self._open(target)
 
     def run(self) -> None:
-        """Copy what differs, and remove what only the target has. Raises OSError."""
+        """Copy changed entries, and delete those that only the target has. Raises OSError."""
         with self._stack:
             pending = [""]
             done = []
@@ -112,7 +112,7 @@ class TreeCopy:
             ]
 
     def _find_folder(self, stack: ExitStack, folder: str) -> int | None:
-        """Open a directory of the source; return None if it is gone meanwhile."""
+        """Open a source directory until `stack` closes; return None if it has vanished."""
         try:
             return _open_folder(stack, self._source, folder)
         except OSError as error:
@@ -144,7 +144,7 @@ class TreeCopy:
         return False
 
     def _link(self, first: str, target: int, name: str) -> bool:
-        """Make `name` a hard link to the copy of `first`; return whether that copy exists."""
+        """Hard-link `name` to the copy of `first_path`; return whether that copy exists."""
         parent, _, base = first.rpartition("/")
         with ExitStack() as stack:
             folder = _open_folder(stack, self._target, parent)
@@ -168,10 +168,10 @@ class TreeCopy:
         os.rename(self._part, name, src_dir_fd=target, dst_dir_fd=target)
 
     def _open_file(self, source: int, name: str) -> int | None:
-        """Open a file of the source; return None if it is gone or replaced meanwhile.
+        """Open a source file; return None if it was removed or replaced.
 
-        The first attempt asks the holder of a lease to give it up. The kernel takes the lease away
-        after /proc/sys/fs/lease-break-time.
+        Polls while another process holds a file lease. The first attempt signals the holder, and
+        the kernel breaks the lease after /proc/sys/fs/lease-break-time.
         """
         while True:
             try:
@@ -248,7 +248,10 @@ def _is_copied(source: os.stat_result, target: os.stat_result) -> bool:
 def _copy_file(
     held: int, folder: int, name: str, progress: Progress, translation: OwnerTranslation
 ) -> None:
-    """Clone or copy the open file `held`, with its attributes, to `name` in the open directory."""
+    """Clone or copy an open file, with its attributes, to `name` in the open directory.
+
+    If the source changes during the copy, resets the copy's mtime so that the next pass repeats it.
+    """
     before = os.fstat(held)
     made = os.open(name, _WRITE, 0o600, dir_fd=folder)
     try:
@@ -259,7 +262,7 @@ def _copy_file(
             _copy_data(held, made, before.st_size, progress)
         _copy_attributes(held, made, before, translation)
         if os.fstat(held).st_ctime_ns != before.st_ctime_ns:
-            os.utime(made, ns=(0, 0))  # written to meanwhile: the next pass copies it again
+            os.utime(made, ns=(0, 0))  # modified during the copy
     finally:
         os.close(made)
 
@@ -279,7 +282,7 @@ def _copy_data(held: int, made: int, size: int, progress: Progress) -> None:
             data = os.pread(held, min(_CHUNK, position - start), start)
             if not data:
                 break
-            written = os.pwrite(made, data, start)  # a part only, if the disk gets full
+            written = os.pwrite(made, data, start)  # may be short if the disk fills up
             start += written
             progress(written)
     os.ftruncate(made, size)
