@@ -33,8 +33,8 @@ class Detached(Exception):
 class AttachSession:
     """One attached connection.
 
-    `tty` says that the container has a terminal, `stdin` that our input is sent. `frames` splits
-    the output into streams; by default a terminal's output isn't split.
+    `tty` means that the container has a terminal, and `stdin` that standard input is forwarded.
+    `frames` splits the output into streams; by default a terminal's output isn't split.
     """
 
     def __init__(
@@ -77,7 +77,7 @@ class AttachSession:
         self._stream.close()
 
     def _copy(self) -> None:
-        """Copy the container's output to ours until it ends, sending stdin in a thread."""
+        """Copy the container's output to stdout and stderr until EOF, sending stdin in a thread."""
         if self._stdin:
             # Python before 3.11.6 can crash if it exits before a new thread has begun to run.
             started = _thread.allocate_lock()
@@ -99,7 +99,7 @@ class AttachSession:
                 return
 
     def _send_input(self, report_start: Callable[[], None]) -> None:
-        """Forward stdin to the container until it ends or the detach keys are pressed."""
+        """Forward stdin to the container until EOF or the detach keys are pressed."""
         report_start()
         keys = self._make_detach_keys()
         try:
@@ -116,6 +116,8 @@ class AttachSession:
         self._stream.shutdown_write()
 
     def _make_detach_keys(self) -> DetachKeys | None:
+        """Return the detach key filter, or None unless both the container and stdin are terminals.
+        """
         if not (self._tty and sys.stdin.isatty()):
             return None
         from sampan.cli.terminal import DEFAULT_KEYS, DetachKeys, parse_keys
@@ -174,7 +176,7 @@ def stay_attached(
 class ExitWait:
     """A `/wait` request whose response header has arrived, so that no later exit is missed.
 
-    `condition` is "next-exit", or "" for a container that may have ended long ago; `removed` waits
+    `condition` is "next-exit", or "" for a container that may already have exited; `removed` waits
     for the removal instead.
     """
 

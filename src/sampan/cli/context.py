@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 
 
 class Context:
-    """The state of one CLI invocation. `words` is the subcommand's name, such as "container ls"."""
+    """The state of one CLI invocation. `command_name` is a name such as "container ls"."""
 
     def __init__(
         self,

@@ -97,7 +97,7 @@ class StoredContext:
 
 
 def decode_values(data: bytes) -> dict[str, Any]:
-    """Decode a meta.json. Raises NotJson, also if a member has the wrong type."""
+    """Decode a meta.json. Raises NotJson, also if a field has the wrong type."""
     values = decode(data)
     if isinstance(values, dict):
         endpoints = values.get("Endpoints") or {}

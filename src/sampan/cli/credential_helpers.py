@@ -65,7 +65,7 @@ def list_registries(name: str) -> list[str]:
 
 
 def _call(name: str, verb: str, action: str, given: str) -> bytes:
-    """Run `docker-credential-NAME VERB` with `given` as stdin, and return its stdout.
+    """Run `docker-credential-NAME SUBCOMMAND` with `stdin` as input, and return its stdout.
 
     Raises HelperFailed if the helper cannot start, times out or exits with a nonzero status.
     """

@@ -60,7 +60,7 @@ def find_helper(config: ConfigFile, key: str) -> str:
 def store(config: ConfigFile, key: str, user: str, password: str, identity: str) -> bool:
     """Store a login, save config.json, and return whether a credential helper was used.
 
-    An `identity` token is stored instead of the password. Raises HelperFailed, or InvalidArgument
+    An `identity_token` is stored instead of the password. Raises HelperFailed, or InvalidArgument
     if config.json is malformed.
     """
     import binascii

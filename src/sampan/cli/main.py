@@ -52,7 +52,7 @@ GLOBAL_FLAGS = (
 
 
 def get_version() -> str:
-    """Return our version; when called as `docker`, a Docker version, which programs compare."""
+    """Return Sampan's version; when run as `docker`, a Docker version, which programs compare."""
     if PROGRAM != "docker":
         from sampan.lib import provenance
 
@@ -94,7 +94,7 @@ def _reorder(words: list[str]) -> list[str]:
 
 
 def load(words: str) -> Command:
-    """Import the module of the subcommand `words`, and return its Command."""
+    """Import a subcommand's module, and return its Command."""
     module, _, name = read_row(find_row(words))[0].partition(":")
     path = f"sampan.cli.commands.{module}"
     __import__(path)
@@ -177,7 +177,7 @@ def _report_failure(words: str, command: Command, error: SampanError) -> int:
 
 
 def _run_verb(context: Context, words: str, arguments: list[str]) -> int:
-    """Parse the arguments of the command named `words`, run it, and return its status."""
+    """Parse a subcommand's arguments, run it, and return its status; errors are printed."""
     command = load(words)
     try:
         read = ["--", *arguments] if command.raw else arguments

@@ -57,7 +57,7 @@ class Listing:
         self.fields = fields
 
     def show(self, context: Context, flags: Flags, items: Iterable[object], setting: str) -> None:
-        """Print the items using --format, --quiet or the config.json key `setting`, in that order.
+        """Print the items using --format, --quiet or `config_key` in config.json, in that order.
 
         --quiet prints IDs, or names if the listing has no ID column.
         """

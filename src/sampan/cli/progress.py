@@ -1,6 +1,6 @@
 """The progress of pulls, pushes, loads and builds: bars on a terminal, lines elsewhere.
 
-The engine sends JSON objects: `stream` (text as it is), `status` with an `id` (one line per
+The engine sends JSON objects: `stream` (verbatim text), `status` with an `id` (one line per
 layer, redrawn in place on a terminal) and `progressDetail`, `error`, `aux`.
 """
 

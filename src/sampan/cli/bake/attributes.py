@@ -1,4 +1,4 @@
-"""Attributes of a bake target: the forms of their values, inheritance, and `--set`."""
+"""Attributes of a bake target: the parsing of their values, inheritance, and `--set`."""
 
 from fnmatch import fnmatchcase
 
@@ -28,7 +28,7 @@ def _read_members(value: object) -> dict[str, str]:
 
 
 def _read_items(plain: Callable[[str], dict[str, Any]]) -> Callable[[object], list[Target]]:
-    """Return a reader of lists of objects or `key=value` texts; `plain` reads other texts."""
+    """Return a reader of lists of objects or `key=value` strings, with a shorthand fallback."""
 
     def read_item(item: object) -> dict[str, Any]:
         if isinstance(item, dict):
@@ -145,7 +145,7 @@ def read_attribute(key: str, value: object) -> Any:
 
 
 def lay_over(target: Target, more: Mapping[str, Any]) -> None:
-    """Merge a target's own attributes (`more`) into the inherited ones (`target`), in place."""
+    """Merge `attributes` into `target` in place: maps are merged, some lists are appended."""
     for key, value in more.items():
         if key in _OBJECTS and value is not None:
             target[key] = {**target.get(key, {}), **value}
@@ -206,7 +206,7 @@ class Overrides:
 
 
 def _set_destination(outputs: list[Target], key: str, wanted: bool) -> list[Target]:
-    """Return the outputs with `push` or `load` switched on or off; file outputs stay."""
+    """Return the outputs with `push` or `load` switched on or off; file outputs are kept."""
     if key == "push":
         outputs = [
             {**output, "push": to_text(wanted)} if output["type"] == "image" else output

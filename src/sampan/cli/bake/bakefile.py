@@ -1,7 +1,7 @@
-"""Bake files as plain values: variables, groups, and targets with what they inherit.
+"""Evaluate bake files to variables, groups, and targets with their inherited attributes.
 
-Files are read in order; a later one changes single attributes of a target. Variables take their
-values from the environment, converted to their type or to that of their default.
+Files are read in order; a later file overrides individual attributes of a target. Variables take
+their values from the environment, converted to their type or to that of their default.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ class BakeScope:
         self._more = more or {}
 
     def find(self, name: str) -> object:
-        """Return the value of a name: a local, `group`, `target` or a variable."""
+        """Return the value of a local, `group`, `target` or a variable. Raises BadHcl."""
         if name in self._more:
             return self._more[name]
         if name in {"group", "target"}:
@@ -38,7 +38,7 @@ class BakeScope:
         return self._file.find_variable(name)
 
     def call(self, name: str, arguments: Sequence[Expression]) -> object:
-        """Evaluate a call of a built-in function or of one that the bake file defines."""
+        """Call a built-in function or one that the bake file defines. Raises BadHcl."""
         if name in SPECIAL:
             return SPECIAL[name](self, *arguments)
         values: list[object] = []
@@ -90,7 +90,7 @@ class _Words:
 
 
 class BakeFile:
-    """All bake files of a command. Variables may be set by `environment`; `given` are built in."""
+    """All bake files of a command; `environment` overrides the defaults of variables."""
 
     def __init__(self, environment: Mapping[str, str], given: Mapping[str, str]) -> None:
         self._environment = environment
@@ -208,9 +208,10 @@ class BakeFile:
 
     @refuse_depth()
     def name_targets(self) -> dict[str, list[tuple[dict[str, Expression], BakeScope]]]:
-        """Return each target's blocks with their scopes.
+        """Return each target's blocks with their scopes; the result is cached.
 
-        A block with a `matrix` becomes several targets, and its own name becomes their group.
+        A block with a `matrix` becomes several targets, and its label is added to `groups`. Raises
+        BadHcl.
         """
         if not self._named:
             for block in self._targets:
@@ -232,7 +233,11 @@ class BakeFile:
 
     @refuse_depth()
     def list_targets(self, overrides: Overrides | None = None) -> dict[str, Target]:
-        """Return all targets with inherited attributes and `overrides`. Raises InvalidArgument."""
+        """Return all targets with their inherited attributes and `overrides` applied.
+
+        Validates the variables first, and adds unknown attributes to `warnings`. Raises
+        InvalidArgument, or UnknownTarget for an undefined parent.
+        """
         self.check_variables()
         targets: dict[str, Target] = {}
         for name, blocks in self.name_targets().items():
@@ -299,7 +304,7 @@ def _convert_like(given: str, default: object) -> object:
 
 
 def _convert(given: str, kind: Callable[[object], object]) -> object:
-    """Convert a text to `kind`, reading it as a scalar, as `a,b` or as `a:b,c:d`. Raises BadHcl."""
+    """Convert a string, trying it as a scalar, as `a,b` and as `a:b,c:d`. Raises BadHcl."""
     items = split_fields(given)
     try:
         return kind(given)
@@ -326,7 +331,7 @@ def _expand_matrix(attributes: Mapping[str, Expression], names: BakeScope) -> li
 
 
 def _read_all(attributes: Mapping[str, Expression], names: BakeScope) -> Target:
-    """Evaluate a bake target's known attributes in the scope `names`."""
+    """Evaluate a bake target's known attributes in the scope."""
     return {key: read_attribute(key, attributes[key](names)) for key in attributes if key in FORMS}
 
 
@@ -336,7 +341,10 @@ def _inherit(
     overrides: Overrides | None,
     on_the_way: tuple[str, ...],
 ) -> Target:
-    """Return a target merged over the targets that it inherits, with the overrides applied."""
+    """Return a target merged over the targets that it inherits, with the overrides applied.
+
+    Raises UnknownTarget, or InvalidArgument for an inheritance cycle.
+    """
     if name not in targets:
         raise UnknownTarget(name)
     if name in on_the_way:

@@ -53,7 +53,7 @@ def _convert_each(kinds: list[Convert], values: list[object]) -> list[object]:
 
 
 def _convert_members(kinds: dict[str, Convert], values: dict[str, object]) -> dict[str, object]:
-    """Convert each member that `kinds` requires with its converter; drop the others."""
+    """Convert the members that have a converter and drop the others; all are required."""
     if missing := kinds.keys() - values.keys():
         raise BadHcl(f"attribute {min(missing)!r} is required")
     return {name: kind(values[name]) for name, kind in kinds.items()}

@@ -17,7 +17,7 @@ WRITE = "fs.write"
 _LAYOUT = "oci-layout://"
 _WITHOUT_PATH = ("network.host", "security.insecure", "device", "ssh", "buildx.local.delete")
 
-Privilege = tuple[str, str]  # its name, and a real path for READ and WRITE
+Privilege = tuple[str, str]  # name, and a real path for file system access
 
 
 def list_privileges(target: Mapping[str, Any]) -> Iterator[Privilege]:

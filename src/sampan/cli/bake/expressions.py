@@ -14,7 +14,7 @@ Wanted = TypeVar("Wanted", list[object], dict[str, object])
 
 
 class Scope(Protocol):
-    """The meanings of the names in an expression."""
+    """Resolves the names and functions in an expression."""
 
     def find(self, name: str) -> object:
         """Return a name's value. Raises BadHcl for an unknown name."""

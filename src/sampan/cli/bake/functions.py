@@ -82,7 +82,7 @@ def _keep(sets: Sequence[list[Any]], fits: Callable[[int], object]) -> list[Any]
 
 
 def _can_evaluate(act: Callable[[], object]) -> bool:
-    """Tell whether calling `act` succeeds without raising BadHcl."""
+    """Return whether calling `act` succeeds without raising BadHcl."""
     try:
         act()
     except BadHcl:

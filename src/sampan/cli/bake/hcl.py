@@ -260,7 +260,7 @@ class HclParser(HclTokenizer):
         return template
 
     def _parse_parts(self, *, quoted: bool) -> Expression:
-        """Parse a template up to its end, or up to and with `else`, `endif` or `endfor`.
+        """Parse a template up to its end, or up to `else`, `endif` or `endfor`.
 
         A template that is a single `${..}` keeps the type of its value.
         """

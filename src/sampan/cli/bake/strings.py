@@ -33,7 +33,7 @@ def _describe(match: re.Match[str]) -> object:
 
 
 def find_match(pattern: str, text: str) -> object:
-    """Return the first regex match, as its text or its groups; raise if there is none."""
+    """Return the first regex match, as its text or its groups; raise BadHcl if none."""
     match = _compile(pattern).search(text)
     if match is None:
         raise BadHcl(f"{text!r} doesn't match {pattern!r}")
@@ -66,7 +66,10 @@ def capitalise(text: str) -> str:
 
 
 def format_values(form: str, *values: object) -> str:
-    """Format like C's printf; `%v` shows any value, `%[2]s` the second one."""
+    """Format like C's printf; `%v` shows any value, `%[2]s` the second one.
+
+    Raises BadHcl if a value is missing or unused.
+    """
     at = used = 0
 
     def write(match: re.Match[str]) -> str:

@@ -43,7 +43,7 @@ def _format_item(item: Any) -> str:
     if "paths" in item:
         return f"{item['id']}={','.join(item['paths'])}"
     if item.keys() == {"id"}:
-        return str(item["id"])  # an agent
+        return str(item["id"])  # an SSH agent
     text = StringIO()
     csv.writer(text, lineterminator="").writerow(f"{key}={value}" for key, value in item.items())
     return text.getvalue()

@@ -38,7 +38,7 @@ def add_duration(moment: str, duration: str) -> str:
 
 
 def format_moment(form: str, moment: str | float) -> str:
-    """Format a time by letters such as `YYYY-MM-DD`, with quoted literals; `X` is Unix time."""
+    """Format a time by a layout such as `YYYY-MM-DD`, with quoted literals; `X` is Unix time."""
     parsed = _parse_time(moment)
     if form == "X":
         return str(int(parsed.timestamp()))

@@ -16,7 +16,7 @@ _TOKEN = re.compile(
 
 
 class HclTokenizer:
-    """An HCL tokenizer. `_kind` and `_word` are the current token; `_at` is the next offset."""
+    """An HCL tokenizer. `_kind` and `_token` are the current token, which ends at `_offset`."""
 
     def __init__(self, text: str) -> None:
         self._text = text

@@ -39,7 +39,7 @@ def _make_key(numbers: list[int], candidate: str = "") -> Key:
 
 
 def _meets_bound(version: str, sign: str, bound: str) -> bool:
-    """Tell whether a semantic version meets one constraint, such as `>=` `1.2`."""
+    """Return whether a semantic version meets one constraint, such as `>=` `1.2`."""
     numbers, candidate = _parse(bound)
     own = _parse(version)
     if own[1] and not candidate:

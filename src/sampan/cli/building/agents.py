@@ -62,7 +62,7 @@ def _start_agent(keys: list[str]) -> Iterator[str]:
 
 
 def _wait_for(address: str, agent: subprocess.Popen[bytes]) -> None:
-    """Wait until the ssh-agent accepts connections; exit if the agent dies or is too slow."""
+    """Wait until the ssh-agent accepts connections; raise Exit if it exits or times out."""
     deadline = time.monotonic() + _START_S
     while not _is_listening(address):
         if agent.poll() is not None or time.monotonic() > deadline:
@@ -110,13 +110,13 @@ _END = b"-----END OPENSSH PRIVATE KEY-----"
 _MAGIC = b"openssh-key-v1\0"
 _PLAIN = b"none"
 _ADD_IDENTITY = 17
-_CHECKS_BYTES = 8  # two equal numbers that tell whether a passphrase was right
+_CHECKS_BYTES = 8  # two equal integers that verify the passphrase
 
 
 def make_add_request(content: bytes) -> bytes | None:
-    """Return the request that adds a private key of OpenSSH's format to an agent, unnamed.
+    """Return the request that adds an OpenSSH private key to an agent, without its comment.
 
-    Return None for a key with a passphrase, for several in one file, and for other formats.
+    Return None for a key with a passphrase, for several keys in one file, and for other formats.
     """
     text = content.partition(_BEGIN)[2].partition(_END)[0]
     try:

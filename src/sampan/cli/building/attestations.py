@@ -1,7 +1,7 @@
 """Parse --attest, --provenance and --sbom into attestation attributes.
 
     --attest type=provenance,mode=max    attest:provenance = type=provenance,mode=max
-    --provenance mode=max                the same; true for the short one
+    --provenance mode=max                the same; `true` gives the default mode
     --sbom true                          attest:sbom = type=sbom
 
 The last value for a type takes precedence. `disabled=true` and `false` disable the attestation.

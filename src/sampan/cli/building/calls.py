@@ -1,8 +1,8 @@
 """`--call`: run a frontend subrequest instead of a build, and print its result.
 
     check      lint warnings for the Dockerfile; the exit status is 1 if there are any
-    outline    arguments, secrets and agents that a target takes
-    targets    its stages
+    outline    build arguments, secrets and SSH agents that a target uses
+    targets    the Dockerfile's stages
 
 `format=json` prints the raw result, and `ignorestatus=true` makes the status 0.
 """
@@ -23,7 +23,7 @@ _REQUESTS = {
 
 
 class FrontendCall:
-    """A value of --call; `request` is its name for the frontend."""
+    """A value of --call; `request` is the frontend's request ID."""
 
     __slots__ = ("as_json", "ignores_status", "request")
 
@@ -71,7 +71,7 @@ def find_call(flags: Flags) -> FrontendCall | None:
 
 
 def show_answer(question: FrontendCall, answer: Mapping[str, str]) -> int:
-    """Print the answer, and return the exit status."""
+    """Print the result of a frontend subrequest to stdout, and return the exit status."""
     if question.as_json:
         sys.stdout.write(answer.get("result.json", "{}").rstrip("\n") + "\n")
     elif question.request == _REQUESTS["check"]:

@@ -172,7 +172,7 @@ def parse_agent(text: str, environment: Mapping[str, str]) -> tuple[str, list[st
 
 
 def guard_flag(flag: str, read: Callable[[str], Read]) -> Callable[[str], Read]:
-    """Wrap `read` so that its ValueError ends the command with a message about `flag`."""
+    """Wrap `parse` so that its ValueError becomes an Exit with a message about `flag`."""
 
     def run(text: str) -> Read:
         try:

@@ -5,8 +5,8 @@
      => [2/3] RUN make                                                       2.1s
      => => # cc -c x.c
 
-Running steps show their transfers and last lines of output; ended ones collapse to one line. When
-there are more lines than the terminal has, the oldest ended steps go first.
+Running steps show their transfers and last lines of output; completed steps collapse to one line.
+If the block is taller than the terminal, the oldest completed steps are hidden first.
 """
 
 import os

@@ -29,7 +29,7 @@ class PlainDisplay:
         self._since_s = 0.0
 
     def update(self, update: StatusResponse, lines: list[tuple[str, TracedLine]]) -> None:
-        """Queue an update's statuses, log lines and step ends, and print the due lines."""
+        """Queue an update's statuses, log lines and step outcomes, and print the due lines."""
         for status in update.statuses:
             step = self._trace.steps.get(status.vertex)
             if step is not None and status.completed is not None:
@@ -51,7 +51,7 @@ class PlainDisplay:
             self._show(digest)
 
     def _note_step(self, digest: str, step: TracedStep) -> None:
-        """Queue a step for printing, with its final line once it has ended."""
+        """Queue a step for printing, with its final line once it has completed."""
         if digest in self._told:
             return
         self._waiting.setdefault(digest, [])
@@ -96,7 +96,7 @@ class PlainDisplay:
 
 
 def _word_end(step: TracedStep) -> str:
-    """Return the text for a step's end: CANCELED, ERROR, CACHED, or DONE with its time."""
+    """Return a step's outcome: CANCELED, ERROR, CACHED, or DONE with its time."""
     if step.canceled:
         return "CANCELED"
     if step.error:

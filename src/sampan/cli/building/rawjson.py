@@ -1,4 +1,4 @@
-"""`--progress rawjson`: one JSON object for each update, with BuildKit's own member names."""
+"""`--progress rawjson`: one JSON object for each update, with BuildKit's field names."""
 
 import base64
 import json
@@ -71,7 +71,7 @@ class RawJson:
 
 
 def _drop_empty(record: dict[str, Any]) -> dict[str, Any]:
-    """Drop the empty members of a record, except those where 0 has a meaning."""
+    """Drop the empty fields of a record, except those where 0 has a meaning."""
     kept = {"current", "stream", "level"}
     return {key: value for key, value in record.items() if value or key in kept}
 

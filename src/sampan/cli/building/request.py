@@ -72,7 +72,10 @@ def _make_target(output: OutputFlag) -> ExportTarget:
 def make_request(
     context: Context, flags: Flags, sources: LocalSources, wanted: list[OutputFlag]
 ) -> SolveRequest:
-    """Return the Solve request for the flags; add further directories to `sources`. Raises Exit."""
+    """Return the Solve request for the flags; add named contexts and caches to `sources`.
+
+    Raises Exit.
+    """
     read = fields.guard_flag("annotation", fields.parse_annotation)
     own = {name: value for text in flags.items("annotation") for name, value in read(text).items()}
     if flags.items("tag"):
@@ -142,7 +145,7 @@ def _list_arguments(context: Context, flags: Flags) -> dict[str, str]:
 
 def _format_limit(limit: object) -> str:
     """Format a parsed ulimit as `name=soft:hard`."""
-    assert isinstance(limit, dict)  # of checks.ulimit
+    assert isinstance(limit, dict)  # as the flag's ulimit parser returns it
     return f"{limit['Name']}={limit['Soft']}:{limit['Hard']}"
 
 
@@ -153,7 +156,10 @@ def _convert_host(entry: str) -> str:
 
 
 def _list_contexts(flags: Flags, sources: LocalSources) -> dict[str, str]:
-    """Return the attributes of all contexts; add those that are directories to `sources`."""
+    """Return the attributes of all contexts; add those that are directories to `sources`.
+
+    Raises Exit if a named context's directory does not exist.
+    """
     contexts = dict(sources.attributes)
     for name, value in flags.mapping("build-context").items():
         if "://" in value or value.startswith("git@"):

@@ -1,8 +1,8 @@
 """`build` over BuildKit's protocol, from flags to the exit status.
 
-Progress goes to standard error; standard output has nothing but what was asked for (an archive,
-the image's id with -q, the findings of --check). Displays take updates as they come and are ticked
-ten times a second:
+Progress goes to standard error; standard output has only the requested result (an archive, the
+image ID with -q, the warnings of --check). Displays receive each update, and a tick ten times per
+second:
 
     auto, plain    plain.py       tty   live.py       rawjson   rawjson.py      quiet   nothing
 """
@@ -65,7 +65,7 @@ class SilentDisplay:
 
 
 def choose_mode(context: Context, flags: Flags) -> str:
-    """Return the kind of display, from the flags, the environment and the terminal. Raises Exit."""
+    """Return the progress mode, from the flags, the environment and the terminal. Raises Exit."""
     if flags.on("quiet"):
         return "quiet"
     mode = flags.text("progress")
@@ -160,7 +160,10 @@ def find_credentials(context: Context, host: str) -> tuple[str, str]:
 def _solve_and_show(
     context: Context, request: SolveRequest, offer: SessionOffer, trace: Trace, display: Display
 ) -> Mapping[str, str]:
-    """Run the build with its display, and return the answers. Raises Exit if it fails."""
+    """Run the build with its display, and return the exporter response.
+
+    On failure, prints the failed step's log and Dockerfile excerpt, and raises Exit.
+    """
 
     def on_status(update: StatusResponse) -> None:
         display.update(update, trace.add(update))
@@ -188,7 +191,10 @@ def _print_endings(flags: Flags, mode: str, trace: Trace) -> None:
 
 
 def _write_results(context: Context, flags: Flags, mode: str, answer: Mapping[str, str]) -> None:
-    """Output a build's results as `--quiet`, `--iidfile` and `--metadata-file` ask."""
+    """Print the image ID for --quiet, and write --iidfile and --metadata-file.
+
+    Raises Exit if a file cannot be written, or if --iidfile is set and the result has no image.
+    """
     image = answer.get("containerimage.config.digest", "")
     if flags.on("quiet") and image:
         context.say(image)
@@ -219,6 +225,7 @@ def _remove_if_present(path: str) -> None:
 
 
 def _write_file(path: str, text: str) -> None:
+    """Write the text to the file at `path`. Raises Exit on failure."""
     try:
         with closing(FileSink(os.path.join(os.curdir, path))) as sink:  # "-" is a file's name here
             sink.write(text.encode())

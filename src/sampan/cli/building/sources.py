@@ -2,8 +2,8 @@
 
 .            the directories `context` and `dockerfile` of the session
 URL          the engine fetches it
--            a tar is uploaded as it comes; anything else is a Dockerfile without a context
--f -         the Dockerfile from standard input, in a directory of its own; with a URL, too
+-            a tar archive is streamed; anything else is a Dockerfile without a context
+-f -         the Dockerfile from standard input, in a temporary directory; also with a URL
 """
 
 import os
@@ -49,7 +49,10 @@ def prepare(source: str, dockerfile: str, stack: ExitStack) -> LocalSources:
 
 
 def _add_directory(source: str, dockerfile: str, sources: LocalSources, stack: ExitStack) -> None:
-    """Add a local context directory and its Dockerfile to the sources in `sources`."""
+    """Add a local context directory and its Dockerfile to `sources`.
+
+    Raises Exit if either is missing.
+    """
     if not os.path.isdir(source):
         kind = "not a directory" if os.path.exists(source) else "not found"
         raise Exit(1, f'ERROR: unable to prepare context: path "{source}" {kind}')
@@ -97,7 +100,7 @@ def _add_stdin(dockerfile: str, sources: LocalSources, stack: ExitStack) -> None
 
 
 def _offer_dockerfile(data: bytes, sources: LocalSources, stack: ExitStack) -> None:
-    """Offer `data` as the Dockerfile, in a temporary directory of its own."""
+    """Write `data` to a temporary directory, and add it to `sources` as the Dockerfile."""
     folder = stack.enter_context(tempfile.TemporaryDirectory(prefix="sampan-dockerfile-"))
     with open(f"{folder}/{DEFAULT_NAME}", "wb") as file:
         file.write(data)

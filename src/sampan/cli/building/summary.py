@@ -65,7 +65,7 @@ def render_failure(trace: Trace, status: Status) -> str:
 
 
 def _render_log(trace: Trace) -> Iterator[str]:
-    """Yield the last log lines of the failed build step, between rules."""
+    """Yield the last log lines of the failed build step, between separator lines."""
     step = trace.failed()
     if step is None or not step.lines:
         return

@@ -89,7 +89,7 @@ class TracedStep:
         return self._keep(whole, to_seconds(log.timestamp) - self.started_s)
 
     def flush(self) -> list[TracedLine]:
-        """Return the last line of each stream that didn't end with a line break."""
+        """Append and return each stream's last line if it has no line break."""
         rest = list(self._rest.values())
         self._rest = {}
         return self._keep(rest, self.took_s(self.completed_s))

@@ -121,7 +121,7 @@ def _choose_backup(text: str) -> dict[str, object]:
 
 
 def _require_features(context: Context, flags: Flags, target: str) -> None:
-    """Refuse a command that an older engine would misread."""
+    """Raise an error if the engine is too old for one of the requested options."""
     client = context.client
     client.require(BACKUPS, "backups")
     for name, feature in _FEATURES.items():
@@ -152,7 +152,7 @@ def _run_job(context: Context, flags: Flags, kind: str, **request: object) -> An
 def _follow_job(context: Context, kind: str, body: dict[str, object]) -> Any:
     """Run a backup job on the engine, print its messages, and return its listing or None.
 
-    Dump data is written to stdout. Raises SampanError if the job fails or the stream ends early.
+    Dump data is written to stdout. Raises SampanError if the job fails or the stream is truncated.
     """
     answer = context.client.post_raw(f"/backups/{kind}", body={**body, "progress": True})
     listing = None
@@ -211,6 +211,7 @@ def run_backup(context: Context, flags: Flags, _names: list[str]) -> None:
 
 
 def run_backup_test(context: Context, flags: Flags, _names: list[str]) -> None:
+    """Run a restore test of a backup, and print its messages. Raises SampanError if it fails."""
     _run_job(context, flags, "test")
 
 
@@ -223,6 +224,7 @@ def _format_file_size(row: dict[str, Any]) -> str:
 
 
 def run_backup_files(context: Context, flags: Flags, names: list[str]) -> None:
+    """List the volumes and paths in a backup, or the files under the given target."""
     context.client.require(BACKUP_FILES, "backup files")
     target = _complete_name("".join(names))
     rows = _run_job(context, flags, "files", target=target, recursive=flags.on("recursive"))

@@ -21,7 +21,7 @@ _HELP = f"""Generate a shell completion script: {", ".join(SHELLS)}.
 
 
 def run_completion(context: Context, _flags: Flags, words: list[str]) -> None:
-    """Print the completion script for the shell that the first word names."""
+    """Print the completion script for the shell in `args[0]`. Raises Exit if unsupported."""
     from sampan.cli.completion.scripts import SCRIPTS
 
     shell = words[0]

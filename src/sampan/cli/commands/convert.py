@@ -27,7 +27,7 @@ from sampan.lib.text.flags import Flag, Flags
 TARGETS = ("kubernetes", "ecs")
 TYPES = ("LoadBalancer", "NodePort")
 FORMS = ("text", "json")
-SECRET = "-secret.yaml"  # for the owner's eyes only  # noqa: S105 - the end of a file's name
+SECRET = "-secret.yaml"  # written with mode 0600  # noqa: S105 - not a password
 DROPPED = 3  # the exit status of --strict
 
 

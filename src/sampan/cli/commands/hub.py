@@ -17,7 +17,8 @@ _SPELLINGS = {"ls": "list", "rm": "remove"}  # accept the names that all other c
 def enter_hub(module: str, entry: str, *given: object) -> int:
     """Import a module of the hub, call its function `entry`, and return the exit status.
 
-    The import is by name, because the command line may not depend on the hub.
+    The import is by name, because the command line may not depend on the hub. If the hub's
+    libraries are missing, prints an error and returns 1.
     """
     try:
         hub_module = __import__(module, fromlist=[entry])
@@ -59,7 +60,7 @@ def _show(columns: Columns, items: Sequence[object], format_text: str) -> str:
 
 
 def _delegate(entry: str, usage: str, *more: object) -> Command:
-    """Return a subcommand that passes its arguments and `more` to the hub's "module:function"."""
+    """Return a subcommand that calls the hub's "module:function", appending `extra_args`."""
 
     def run(context: Context, _flags: Flags, words: list[str]) -> int:
         if more and words:  # only the commands that print listings have subcommands

@@ -19,7 +19,10 @@ OF_SWARM = frozenset({"service", "task", "node", "secret", "config"})
 
 
 def _make_getter(context: Context, kind: str, flags: Flags) -> Get:
-    """Return a function that fetches the JSON of an object of this kind by its name."""
+    """Return a function that fetches the JSON of an object of this kind by its name.
+
+    Raises Exit for an unknown kind.
+    """
     if kind not in KINDS:
         raise Exit(1, f'unknown type: "{kind}": {_format_kinds()}')
     client = context.client
@@ -73,8 +76,8 @@ def _collect(get: Get, names: Sequence[str]) -> tuple[list[Any], list[str]]:
 def _render_all(objects: Sequence[Any], text: str) -> tuple[str, str]:
     """Return the rendered objects, and the error that stopped the rendering, or "".
 
-    No objects give one empty line, which scripts read as an empty value. Raises Exit if the
-    template can't be parsed.
+    Without objects, the output is one empty line, which scripts read as an empty value. Raises Exit
+    if the template can't be parsed.
     """
     from sampan.cli.shapes import to_go_value
     from sampan.lib.gotemplate.nodes import TemplateError
@@ -92,6 +95,7 @@ def _render_all(objects: Sequence[Any], text: str) -> tuple[str, str]:
 def show(context: Context, format_text: str, get: Get, names: Sequence[str]) -> int:
     """Print the objects that `get` finds for the names, then the failures; return 1 if any."""
     if format_text not in {"", "json"}:
+        # Reject an invalid template before any request is sent.
         _render_all((), format_text)
     objects, failures = _collect(get, names)
     if not format_text:
@@ -110,7 +114,7 @@ def show(context: Context, format_text: str, get: Get, names: Sequence[str]) -> 
 def show_or_describe(
     context: Context, flags: Flags, get: Get, names: Sequence[str], describe: Callable[[Any], str]
 ) -> int:
-    """Print the objects like `show`, or with `--pretty` as the text that `describe` returns."""
+    """Print the objects like `print_objects`, or with `--pretty` by using `describe`."""
     if not flags.on("pretty"):
         return show(context, flags.text("format"), get, names)
     if flags.text("format"):

@@ -2,7 +2,7 @@
 
     sampan setup                 run the checks; exit status 0 if an engine would run
     sampan setup --install       and install the packages that are missing (asks first)
-    sampan setup --service       write the service's files, make the group, offer to enable it
+    sampan setup --service       write the service's files, create the group, offer to enable it
     sampan setup --rootless      the same for a non-root user's engine, with a context
     sampan setup --from-docker   migrate from this host's Docker; --back reverts the migration
 
@@ -159,7 +159,10 @@ def _make_install_command(findings: Sequence[Finding], *statuses: FindingStatus)
 
 
 def _install(context: Context, flags: Flags, findings: Sequence[Finding]) -> bool:
-    """Install the missing packages if the user agrees, and return whether any was installed."""
+    """Install the missing packages if the user agrees, and return whether any was installed.
+
+    Raises Exit unless run as root, or if the package manager fails.
+    """
 
     statuses = [FindingStatus.MISSING, *([FindingStatus.OPTIONAL] if flags.on("all") else [])]
     command = _make_install_command(findings, *statuses)
@@ -174,7 +177,7 @@ def _install(context: Context, flags: Flags, findings: Sequence[Finding]) -> boo
 
 
 def _explain_nothing(context: Context, wanted: Sequence[needs.Need]) -> None:
-    """Say why nothing is installed: no package is missing, or none is known."""
+    """Print why nothing is installed: no package is missing, or none is known."""
     names = ", ".join(need.name for need in wanted)
     context.err(
         f"No package of this distribution is known for: {names}\n"

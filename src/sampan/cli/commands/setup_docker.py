@@ -271,7 +271,11 @@ def describe(new: Inventory, settings: Settings, free_bytes: int) -> str:
 
 
 def move_back(context: Context, flags: Flags) -> int:
-    """Undo the migration from Docker, so that dockerd runs everything again."""
+    """Undo the migration from Docker, so that dockerd runs everything again.
+
+    Prompts before it starts, and resumes an interrupted reversal from the journal. Returns 1 if
+    something fails to start, otherwise 0. Raises NothingMoved if no switch was started.
+    """
 
     docker, ours = _clients(context, flags)
     journal = _journal(ours, flags.text("data-root"))

@@ -66,7 +66,7 @@ def complete_compose(context: Context, words: Sequence[str], current: str) -> Co
 
 
 def _list_services(context: Context, options: Sequence[str]) -> list[str]:
-    """Return the services of the project that the options select; none on an error."""
+    """Return the services of the project that the options select; empty on an error."""
     from sampan.cli.commands.compose.context import ComposeContext
     from sampan.compose.load.load import load_project
 

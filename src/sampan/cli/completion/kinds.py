@@ -1,7 +1,7 @@
-"""The kinds of flags' values, as `verbs.VERBS` has them for arguments.
+"""The completion kinds of flag values. The command table defines the kinds of arguments.
 
 A kind is a name in `sources.SOURCES`, `files`, `folders`, or alternatives such as
-`image|container`. A trailing `:` or `=` says that more follows in the same word.
+`image|container`. A trailing `:` or `=` means that the word continues after that character.
 """
 
 # Flag -> kind of its value. VALUES_OF overrides this for specific subcommands.
@@ -93,5 +93,5 @@ OF_OWN_REPOSITORY = ("backup", "dump", "project")  # flags that are not complete
 
 
 def get_value_kind(row: str, flag: str) -> str:
-    """Return the kind of a flag's value. `row` is the command in VERBS, or "" for global flags."""
+    """Return the kind of a flag's value. `command_name` is "" for global flags."""
     return VALUES_OF.get((row, flag), VALUES.get(flag, ""))

@@ -1,6 +1,6 @@
 """Complete the last word of a command line, using the subcommands' flag tables.
 
-`sampan __complete WORDS..` prints them for the shells:
+`sampan __complete WORDS..` prints the candidates for the shells:
 
     <word>[TAB<description>]      one line for each candidate
     :none | :nospace | :files | :folders
@@ -55,7 +55,7 @@ def complete(context: Context, flags: Sequence[Flag], words: Sequence[str]) -> C
 
 
 def _complete_in_verb(context: Context, row: str, words: Sequence[str], current: str) -> Completion:
-    """Complete the word `current` as a flag, value or argument of the command `row`."""
+    """Complete the word `current` as a flag, value or argument of a subcommand."""
     if row == "compose":
         from sampan.cli.completion.compose import complete_compose
 

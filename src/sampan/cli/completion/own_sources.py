@@ -12,7 +12,7 @@ Candidates = list[tuple[str, str]]  # (word, description)
 
 REPOSITORY_WAIT_S = 5  # the shell accepts no input while it waits
 _PROJECT = "com.docker.compose.project"
-_DUMP = "--dump "  # begins the name of a dump's row
+_DUMP = "--dump "  # marks a database dump in a file listing
 
 
 def _give_up(_number: int, _frame: FrameType | None) -> None:

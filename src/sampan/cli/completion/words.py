@@ -17,14 +17,14 @@ if TYPE_CHECKING:
 
 
 class Completion:
-    """The candidates for one word. `also` is the directive on the last output line."""
+    """The candidates for one word, and the shell directive for the last output line."""
 
     def __init__(self, candidates: Iterable[tuple[str, str]] = (), also: str = "none") -> None:
         self.found = list(candidates)
         self.also = also
 
     def lines(self, current: str) -> list[str]:
-        """Return the sorted candidates that start with `current`, then the `also` directive."""
+        """Return the sorted candidates that start with `current`, then the directive."""
         fitting = sorted({(word, text) for word, text in self.found if word.startswith(current)})
         words = [f"{word}\t{text}".rstrip("\t") for word, text in fitting]
         return [*words, f":{self.also}"]
@@ -47,7 +47,7 @@ def list_flags(flags: Sequence[Flag]) -> Completion:
 def complete_value(
     context: Context, flag: Flag, row: str = "", words: Sequence[str] = ()
 ) -> Completion:
-    """Return the completions for a flag's value, which follows `words` in the command `row`."""
+    """Return the completions for a flag's value, which follows `words` in a subcommand."""
     names_repository = any(word.partition("=")[0] == "--from" for word in words)
     if names_repository and flag.name in OF_OWN_REPOSITORY:
         return Completion()

@@ -1,4 +1,4 @@
-"""The body of `POST /containers/create`, member by member as Docker's client sends it."""
+"""The body of `POST /containers/create`, with the same fields as the docker CLI sends."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ MAX_SWAPPINESS = 100
 
 
 def _check_flags(flags: Flags) -> None:
-    """Refuse an invalid memory swappiness, namespace mode or MAC address."""
+    """Raise InvalidArgument for an invalid memory swappiness, namespace mode or MAC address."""
     swappiness = flags.number("memory-swappiness")
     if not -1 <= swappiness <= MAX_SWAPPINESS:
         raise InvalidArgument(
@@ -113,7 +113,7 @@ def _make_config(flags: Flags, image: str, command: list[str], env: list[str]) -
 
 
 def normalise_capability(name: str) -> str:
-    """Turn NET_ADMIN or cap_net_admin into CAP_NET_ADMIN; ALL stays."""
+    """Turn NET_ADMIN or cap_net_admin into CAP_NET_ADMIN; ALL is unchanged."""
     upper = name.strip().upper()
     return upper if upper == "ALL" or upper.startswith("CAP_") else f"CAP_{upper}"
 
@@ -178,7 +178,7 @@ def _make_host_config(flags: Flags, networks: list[RequestedNetwork]) -> Documen
 
 
 def list_ulimits(flags: Flags) -> list[Document]:
-    """Return the `--ulimit` values; of several with one name, the last one counts."""
+    """Return the `--ulimit` values; for a repeated name, the last value is used."""
     limits = [limit for limit in flags.objects("ulimit") if isinstance(limit, dict)]
     return list({limit["Name"]: limit for limit in limits}.values())
 

@@ -13,12 +13,12 @@ _PERMISSIONS = frozenset("rwm")
 
 
 def _is_mode(text: str) -> bool:
-    """Tell whether the text is a device's permissions: distinct letters out of "rwm"."""
+    """Return whether the text is a device's permissions: distinct letters out of "rwm"."""
     return bool(text) and set(text) <= _PERMISSIONS and len(set(text)) == len(text)
 
 
 def parse_device(text: str) -> dict[str, str]:
-    """Parse `HOST[:INSIDE][:rwm]` into a device mapping. Raises InvalidArgument."""
+    """Parse `HOST[:CONTAINER][:rwm]` into a device mapping. Raises InvalidArgument."""
     parts = text.split(":")
     if len(parts) > 3 or not parts[0]:
         raise InvalidArgument(f"bad format for path: {text}")
@@ -121,7 +121,7 @@ def read_security_options(options: list[str]) -> tuple[list[str], bool]:
 
 
 def _read_profile(path: str) -> str:
-    """Read a seccomp profile's file and return it as compact JSON."""
+    """Read a seccomp profile and return it as compact JSON. Raises InvalidArgument on failure."""
 
     try:
         with open(path, "rb") as file:

@@ -53,12 +53,15 @@ def _parse_lines(path: str, lines: list[str], environment: dict[str, str]) -> li
 
 
 def read_environment(files: list[str], given: list[str]) -> list[str]:
-    """Return the files' variables followed by the given ones, which therefore win."""
+    """Return the files' variables followed by `flag_values`, which therefore take precedence."""
     return [line for path in files for line in read_lines(path)] + given
 
 
 def read_labels(files: list[str], given: list[str]) -> dict[str, str]:
-    """Merge the `key=value` lines of label files with the `given` labels, which win."""
+    """Merge the `key=value` lines of label files with `flag_values`, which take precedence.
+
+    Raises InvalidArgument if a file is unreadable or malformed.
+    """
     contents = [(path, _read_file(path)) for path in files]
     entries = [entry for path, lines in contents for entry in _parse_lines(path, lines, {})]
     pairs = (entry.partition("=") for entry in entries + given)

@@ -19,7 +19,7 @@ _KEYS = {
     "consistency": "Consistency",
 }
 _FLAGS = frozenset({"readonly", "ro", "volume-nocopy", "bind-nonrecursive", "bind-create-src"})
-# Option -> (member of the mount, key inside it).
+# Option -> (field of the mount, key inside that field).
 _OPTIONS = {
     "bind-propagation": ("BindOptions", "Propagation"),
     "bind-nonrecursive": ("BindOptions", "NonRecursive"),
@@ -165,7 +165,10 @@ def parse_mount(text: str) -> dict[str, object]:
 
 
 def split_volumes(specs: list[str]) -> tuple[list[str], dict[str, object]]:
-    """Split `-v` values into binds (of a host path or named volume) and anonymous volumes."""
+    """Split `-v` values into binds (of a host path or named volume) and anonymous volumes.
+
+    A source that starts with "." is made absolute. Raises InvalidArgument for a malformed value.
+    """
     binds: list[str] = []
     anonymous: dict[str, object] = {}
     for spec in specs:

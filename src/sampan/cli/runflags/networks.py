@@ -133,7 +133,10 @@ def list_networks(flags: Flags) -> list[RequestedNetwork]:
 
 
 def _apply_to_first(first: RequestedNetwork, flags: Flags) -> None:
-    """Add the alias, link and address flags to the first network; refuse conflicts."""
+    """Add the alias, link and address flags to the first network, in place.
+
+    Raises InvalidArgument if a flag conflicts with a per-network option.
+    """
     if first.aliases and flags.items("network-alias"):
         raise InvalidArgument(
             "conflicting options: cannot specify both --network-alias and per-network alias"

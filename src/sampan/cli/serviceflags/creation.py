@@ -24,7 +24,10 @@ _MODES = {
 
 
 def make_service_spec(client: Client, flags: Flags, words: list[str]) -> Document:
-    """Return the spec for `service create`'s flags, image and command. Raises Exit."""
+    """Return the spec for `service create`'s flags, image and command.
+
+    Looks up secrets and configs on the engine. Raises Exit for invalid or conflicting flags.
+    """
     spec: Document = {
         "Name": flags.text("name"),
         "Labels": flags.mapping("label"),
@@ -92,7 +95,10 @@ def _make_mode(flags: Flags) -> Document:
 
 
 def _apply_job_rules(spec: Document) -> None:
-    """Refuse update settings in a job's spec, and let it restart on failure by default."""
+    """Default a job's restart condition to on-failure, in place; ignore other modes.
+
+    Raises Exit if a job has update or rollback settings, or the restart condition "any".
+    """
     mode = spec["Mode"]
     if "ReplicatedJob" not in mode and "GlobalJob" not in mode:
         return

@@ -18,7 +18,7 @@ POLICY: Document = {
     "MaxFailureRatio": 0,
     "Order": "stop-first",
 }
-# flag -> member
+# flag -> field
 _CONTAINER = {
     "hostname": "Hostname",
     "isolation": "Isolation",
@@ -69,7 +69,7 @@ _RESERVATIONS = {"reserve-cpu": "NanoCPUs", "reserve-memory": "MemoryBytes"}
 
 
 def ensure_member(document: Document, *names: str) -> Document:
-    """Return the nested member at the path `names`, creating empty objects on the way."""
+    """Return the nested object at the path `names`, creating missing objects."""
     for name in names:
         if document.get(name) is None:
             document[name] = {}
@@ -78,7 +78,7 @@ def ensure_member(document: Document, *names: str) -> Document:
 
 
 def _copy_given(document: Document, flags: Flags, table: dict[str, str], *path: str) -> None:
-    """Copy each given flag's value to the member at `path`, under the key that `table` names."""
+    """Copy each given flag's value to the object at `path`, under the key that `table` names."""
     for name, key in table.items():
         if flags.given(name):
             ensure_member(document, *path)[key] = flags.value(name)
@@ -115,7 +115,10 @@ def set_shared(spec: Document, flags: Flags) -> None:
 
 
 def _set_labels(spec: Document, flags: Flags) -> None:
-    """Write Sampan's own flags into `spec` as labels; an empty value removes the label."""
+    """Write Sampan's own flags into `spec` as labels; an empty value removes the label.
+
+    Removing the last label that enables scheduling or autoscaling also removes the related labels.
+    """
     for name, label in LABELS.items():
         if flags.given(name):
             labels = ensure_member(spec, "Labels")
@@ -140,7 +143,7 @@ def label_ports(spec: Document, added: list[Document], gone: list[Document]) -> 
 def _update_port_label(
     spec: Document, label: str, noted: list[Document], changing: list[Document]
 ) -> None:
-    """Take the `changing` ports out of a label's list, then add the `noted` ones."""
+    """Remove the `changing` ports from a label's list in `spec`, then add the `labelled` ones."""
 
     def name(port: Document) -> str:
         return f"{port['TargetPort']}/{port.get('Protocol') or 'tcp'}"
@@ -173,7 +176,7 @@ def _set_health(container: Document, flags: Flags) -> None:
 def merge_capabilities(
     added: list[str], dropped: list[str], held: Document
 ) -> tuple[list[str], list[str]]:
-    """Return the added and dropped capabilities after this change of `held`.
+    """Return the added and dropped capabilities of `container` after this change.
 
     As with Docker, a flag only cancels an opposite entry, and of two opposite flags adding wins.
     """

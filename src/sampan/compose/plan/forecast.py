@@ -14,7 +14,10 @@ from sampan.lib.records import replace
 def add_forecast(
     api: EngineApi, project: Project, observed: ObservedProject, plan: ProjectPlan
 ) -> ProjectPlan:
-    """Return the plan with preview lines and warnings about downtime, volumes and bind mounts."""
+    """Return the plan with preview lines and warnings about downtime, volumes and bind mounts.
+
+    Sends the engine one preview request for each rolling update in the plan.
+    """
     lines: list[str] = []
     warnings: list[str] = []
     unsaved: dict[str, dict[str, str]] = {}  # why there is no snapshot, by mount and service
@@ -49,7 +52,7 @@ def _ask(
     api: EngineApi, project: Project, observed: ObservedProject, action: PlanAction
 ) -> Json | None:
     """Request the engine's preview of one update; return None if it is unavailable."""
-    assert action.container is not None  # an update replaces one
+    assert action.container is not None  # an update always replaces an existing container
     service = project.services[action.key]
     image = observed.images.get(name_image(project, service))
     inputs = CreateInputs(
@@ -61,7 +64,7 @@ def _ask(
 
 
 def _list_migrations(project: Project, plan: ProjectPlan, service: str) -> list[str]:
-    """Name what runs before a service's update: changed services that it waits for, and hooks."""
+    """List what runs before a service's update: changed services that it waits for, and hooks."""
     changed = {action.key for action in plan.changes}
     needs = project.services[service].depends_on
     awaited = [name for name in needs if needs[name].condition == COMPLETED and name in changed]

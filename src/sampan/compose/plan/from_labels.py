@@ -1,4 +1,7 @@
-"""A project rebuilt from its containers' labels, for when its files aren't at hand. Pure."""
+"""A project rebuilt from its containers' labels, for when its Compose files are unavailable.
+
+Pure.
+"""
 
 from collections.abc import Iterable
 from pathlib import Path

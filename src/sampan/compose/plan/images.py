@@ -1,8 +1,8 @@
 """Plans which images a project's services need pulled or built, and why. Pure.
 
 A service with both `image` and `build` whose image is missing is pulled first and built if that
-fails, unless its policy says otherwise; `--build` builds whatever can be built. An image that one
-service builds isn't missing for others that name it.
+fails, unless its policy says otherwise; `--build` builds every service that has a `build` section.
+An image that one service builds isn't missing for others that name it.
 """
 
 from collections.abc import Mapping
@@ -27,7 +27,7 @@ _EVERY = "every_"
 
 
 class ImageChoice(LightRecord, frozen=True, kw_only=True):
-    """The flags on images; `pull` overrides the services' policies unless it is empty."""
+    """The image-related flags; `pull` overrides the services' policies unless it is empty."""
 
     pull: str = ""
     build: bool = False
@@ -38,7 +38,10 @@ class ImageChoice(LightRecord, frozen=True, kw_only=True):
 def plan_images(
     project: Project, images: Mapping[str, ObservedImage], choice: ImageChoice
 ) -> list[PlanAction]:
-    """Return the pulls and builds that the services need. Raises InvalidArgument."""
+    """Return the pulls and builds that the services need.
+
+    Raises InvalidArgument for an unknown pull policy.
+    """
     actions: dict[str, PlanAction] = {}
     services = project.services.values()
     builders = [
@@ -140,7 +143,10 @@ def _explain_pull(
 
 
 def _get_refresh_period_s(service: ComposeService, policy: str) -> float:
-    """Return the age in seconds at which a pull policy pulls again; 0 means never."""
+    """Return the age in seconds at which a pull policy pulls again; 0 means never.
+
+    Raises InvalidArgument for an unknown policy.
+    """
     if policy in {MISSING, "if_not_present"}:
         return 0
     if policy in _PERIODS_S:

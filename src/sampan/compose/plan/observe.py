@@ -1,7 +1,7 @@
 """Finds the containers, networks, volumes and images of a project on the engine.
 
-Networks and volumes are found by name, since another tool may have made them; containers by their
-labels. Nothing here changes or decides anything.
+Networks and volumes are found by name, since another tool may have created them; containers by
+their labels. Nothing here changes or decides anything.
 """
 
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
@@ -31,7 +31,7 @@ class ObservedContainer(LightRecord, frozen=True, kw_only=True):
     config_hash: str = ""
     image: str = ""
     image_label: str = ""
-    reference: str = ""  # the image's name, as it was asked for
+    reference: str = ""  # the image reference that the container was created with
     networks: frozenset[str] = frozenset()
     volumes: frozenset[str] = frozenset()
     labels: Mapping[str, str] = {}
@@ -94,7 +94,7 @@ class ObservedProject(LightRecord, frozen=True, kw_only=True):
     stale: Mapping[str, Sequence[str]] = {}  # by container, mounts of files that were replaced
     updating: frozenset[str] = frozenset()  # the containers that another command is replacing
     knows_files: bool = False  # the engine reported which paths are missing on its host
-    warnings: tuple[str, ...] = ()  # about files that aren't sent
+    warnings: tuple[str, ...] = ()  # about files that aren't uploaded
 
     def of_service(self, service: str) -> list[ObservedContainer]:
         """Return a service's containers without one-off ones, lowest number first."""
@@ -103,7 +103,7 @@ class ObservedProject(LightRecord, frozen=True, kw_only=True):
 
 
 def read_container(summary: Json) -> ObservedContainer:
-    """Read one entry of the engine's list of containers."""
+    """Parse one entry of the engine's container list; hook containers count as one-off."""
     labels = summary.get("Labels") or {}
     attached = (summary.get("NetworkSettings") or {}).get("Networks") or {}
     mounts = summary.get("Mounts") or ()

@@ -34,6 +34,7 @@ def list_references(service: ComposeService) -> list[str]:
 
 
 def list_dependencies(service: ComposeService) -> list[str]:
+    """Return the services in `depends_on` and those from `list_references`, without duplicates."""
     return list(dict.fromkeys([*service.depends_on, *list_references(service)]))
 
 
@@ -59,7 +60,7 @@ def order_services(services: Mapping[str, ComposeService]) -> list[str]:
 
 
 def scale_services(project: Project, counts: Mapping[str, int]) -> Project:
-    """Return the project with these numbers of containers. Raises NoSuchService."""
+    """Return the project with these replica counts. Raises NoSuchService."""
     services = dict(project.services)
     for name, count in counts.items():
         if name not in services:

@@ -2,13 +2,14 @@
 
     networks, volumes -> containers of each service, dependencies first -> starts
 
-A container is recreated when its config hash, its image, its networks or its volumes aren't those
-wanted any more, when the container whose namespace it shares is, or on demand. Containers of one
-service beyond the wanted number are removed, outdated and high-numbered ones first. Services with
-`depends_on: restart: true` are stopped before what they depend on is replaced, and started again.
-Everything is created before anything is started: a mistake in the last service is found while the
-first one still runs in its old form. A rolling update (`replace`) takes the place of a start, so it
-comes after its dependencies; replicas follow each other.
+A container is recreated if its config hash, image, networks or volumes differ from the desired
+ones, if the container whose namespace it shares is recreated, or on demand. A service's containers
+beyond the desired replica count are removed, outdated and high-numbered ones first. Services with
+`depends_on: restart: true` are stopped before their dependency is replaced, and started again.
+
+Everything is created before anything is started, so a mistake in the last service is found while
+the first service still runs its old configuration. A rolling update (`replace`) is ordered like a
+start, after its dependencies. Replicas are updated one at a time.
 """
 
 import re
@@ -44,7 +45,7 @@ class Recreate(StrEnum):
 class PlanOptions(LightRecord, frozen=True, kw_only=True):
     """Options of a plan. `selected` are the named services (empty: all), the rest dependencies.
 
-    Containers of `untouched` services stay as they are, but networks and volumes are made for them.
+    Containers of `untouched` services are unchanged, but their networks and volumes are created.
     """
 
     selected: frozenset[str] = frozenset()
@@ -56,7 +57,7 @@ class PlanOptions(LightRecord, frozen=True, kw_only=True):
     start: bool = True
     rolling: bool = False
     atomic: bool = False
-    units: bool = False  # the engine can replace a container together with its sharers
+    units: bool = False  # the engine can replace a unit (containers that share resources)
 
 
 def plan_up(project: Project, observed: ObservedProject, options: PlanOptions) -> ProjectPlan:
@@ -127,7 +128,7 @@ def _wait_for_names(actions: list[PlanAction]) -> list[PlanAction]:
 
 
 def _is_waiting_for(waits: Mapping[str, str], start: str, end: str) -> bool:
-    """Tell whether following the `waits` links from `start` reaches `end`."""
+    """Return whether following the `waits` links from `start` reaches `end`."""
     while start in waits and start != end:
         start = waits[start]
     return start == end
@@ -150,7 +151,7 @@ def find_orphans(project: Project, observed: ObservedProject) -> tuple[ObservedC
 def _act_on(
     container: ObservedContainer, kind: ActionKind, reason: str, name: str = ""
 ) -> PlanAction:
-    """Return an action on an existing container; `name` is the one that it has afterwards."""
+    """Return an action on an existing container; `name` is its name after the action."""
     return PlanAction(
         kind=kind,
         subject=Subject.CONTAINER,
@@ -189,12 +190,16 @@ class _Maker:
             for action in resources
             if action.subject is Subject.VOLUME and action.kind is ActionKind.RECREATE
         }
-        self._rolled: dict[str, list[PlanAction]] = {}  # by service; they go among the starts
+        self._rolled: dict[str, list[PlanAction]] = {}  # by service; ordered with the starts
         self.actions: list[PlanAction] = []
         self.warnings: list[str] = []
 
     def add_service(self, service: ComposeService) -> None:
-        """Plan to keep, recreate, remove and create containers for a service's replicas."""
+        """Plan to keep, recreate, remove and create containers for a service's replicas.
+
+        Raises InvalidArgument if a service with `container_name` has several replicas, and Conflict
+        if another command is updating one of its containers.
+        """
         wanted = service.replicas
         if wanted > 1 and service.container_name:
             raise InvalidArgument(
@@ -249,7 +254,10 @@ class _Maker:
         reason: str,
         removals: frozenset[str],
     ) -> None:
-        """Plan to recreate a container if there is a `reason`, or else to keep it."""
+        """Plan to update or recreate a container if there is a `reason`, or else to keep it.
+
+        A container that still has an interim name is renamed. May add warnings.
+        """
         name = name_replica(self._project, service, container.number)
         if reason and container.image_label not in {"", container.image}:
             self.warnings += explain_kept_image(self._project, service, container)
@@ -395,7 +403,7 @@ class _Maker:
         return before
 
     def _restart_after_rolling(self, service: ComposeService) -> None:
-        """Plan restarts of a service's running containers, if it restarts with a rolled one."""
+        """Plan restarts of a service's running containers, after a dependency's rolling update."""
         needs = service.depends_on.items()
         cause = next((other for other, how in needs if how.restart and other in self._rolled), "")
         for action in self._kept[service.name] if cause else ():
@@ -406,7 +414,7 @@ class _Maker:
                 )
 
     def starts(self, gone: frozenset[str]) -> list[PlanAction]:
-        """Return the starts: after all creations and the actions `gone`, dependencies first."""
+        """Return the starts and rolling updates, after all other actions, dependencies first."""
         created = collect_ids(
             action for action in self.actions if action.kind is not ActionKind.KEEP
         )

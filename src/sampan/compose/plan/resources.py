@@ -24,7 +24,11 @@ class ResourcePlan(LightRecord, frozen=True):
 def plan_resources(
     project: Project, observed: ObservedProject, *, recreate_volumes: bool
 ) -> ResourcePlan:
-    """Plan all networks and volumes of the project. Raises NotFound, Conflict."""
+    """Plan all networks and volumes of the project.
+
+    Raises NotFound if an external network or volume is missing, and Conflict if a network of the
+    project has the wrong key label.
+    """
     actions: list[PlanAction] = []
     warnings: list[str] = []
     for key, network in project.networks.items():
@@ -72,7 +76,7 @@ def _plan(
 
 
 def _check_network_owner(project: Project, key: str, existing: ObservedNetwork) -> str:
-    """Return a warning for a foreign network. Raises Conflict if its key label is wrong."""
+    """Return a warning for a foreign network, or "". Raises Conflict if its key label is wrong."""
     owner = existing.labels.get(PROJECT)
     label = existing.labels.get(NETWORK, "")
     if owner != project.name:
@@ -90,7 +94,7 @@ def _check_network_owner(project: Project, key: str, existing: ObservedNetwork) 
 
 
 def _check_volume_owner(project: Project, existing: ObservedVolume) -> str:
-    """Return a warning if the volume isn't the project's."""
+    """Return a warning if the volume does not belong to the project, or ""."""
     owner = existing.labels.get(PROJECT)
     if owner == project.name:
         return ""

@@ -1,10 +1,11 @@
-"""Decides which of the client's files go to an engine on another machine. Changes nothing.
+"""Decides which of the client's files are uploaded to a remote engine. Changes nothing.
 
-Only a path that exists here and is absent there is considered; any other keeps its meaning.
+Only a path that exists on the client and is absent on the engine's host is considered. Any other
+path still refers to the engine's host.
 
     a secret's file                        copied into the container
-    a config's file                        sent as an image, which is mounted
-    a read-only mount in the project       the same, except a directory that a service writes to
+    a config's file                        uploaded as an image, which is mounted
+    a read-only mount in the project       likewise, except a directory that a service writes to
     a writable file in the project         refused: it would become an empty directory
     other files, non-empty directories     a warning
 
@@ -75,9 +76,10 @@ def list_host_paths(project: Project) -> list[str]:
 def observe_files(
     api: EngineApi, project: Project, observed: ObservedProject
 ) -> tuple[Project, ObservedProject]:
-    """Query the engine about project files; add uploads to `project`, results to `observed`.
+    """Query the engine about the project's host paths, and return the updated project and state.
 
-    Raises as `plan_sending` does.
+    The returned project includes the local files to upload, which are read here. Raises the errors
+    of `plan_sending`.
     """
     paths = list_host_paths(project)
     holders = [
@@ -125,9 +127,11 @@ def plan_sending(
     missing: Collection[str],
     containers: Collection[ObservedContainer],
 ) -> Sending:
-    """Decide about the paths that are `absent` on the engine's machine.
+    """Decide which of the paths that are `absent` on the engine's host to upload.
 
-    Absent paths that aren't `missing` are empty directories. Raises InvalidArgument, Unsupported.
+    Absent paths that aren't `missing` are empty directories. Raises InvalidArgument for a writable
+    file, or if a previously uploaded file no longer exists. Raises Unsupported for a secret that
+    cannot be copied.
     """
     _refuse_lost_files(project, absent, containers)
     mounted = set()
@@ -184,7 +188,7 @@ def _has_only_placeholders(path: str) -> bool:
 def _was_sent(
     service: ComposeService, use: PathUse, containers: Iterable[ObservedContainer]
 ) -> bool:
-    """Return whether a container of the service already mounts a sent copy at this target."""
+    """Return whether a container of the service already mounts an upload at this target."""
     return any(
         use.target in decode(container.labels.get(SENT_FILES, "{}"))
         for container in containers

@@ -45,7 +45,10 @@ def find_stale_warning(project: Project, service: ComposeService, image: Observe
 
 
 def _list_sources(project: Project, service: ComposeService) -> Iterator[tuple[str, int]]:
-    """Yield the names and modification times of the files from which the image is built."""
+    """Yield the names and modification times of the files from which the image is built.
+
+    Reads at most `_MAX_FILES` entries of the build context.
+    """
     build = service.build
     assert build is not None
     context = Path(build.context)
@@ -77,6 +80,7 @@ def _list_copied(text: str, target: str) -> list[str]:
 
 
 def _list_exempt_paths(project: Project, service: ComposeService, context: Path) -> list[Path]:
+    """Return the Compose files, environment files and bind mount sources, which need no rebuild."""
     paths = [Path(file) for file in project.files]
     paths += [project.working_dir / file for file in (".env", *project.env_files)]
     for other in project.all_services().values():

@@ -1,1 +1,1 @@
-"""A project as services of a swarm."""
+"""Translate a Compose project to the services of a swarm stack."""

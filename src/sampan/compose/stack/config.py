@@ -1,4 +1,4 @@
-"""A stack's project as `docker stack config` prints it: in the shapes that stack files have. Pure.
+"""Render a project in the stack file format, as `docker stack config` prints it. Pure.
 
 The output is input for `stack deploy`, including Docker's, whose schema is stricter than Compose's.
 Only external resources get a name; stacks name the others themselves.
@@ -9,13 +9,13 @@ from typing import Any
 from sampan.compose.model.model import Project
 from sampan.compose.model.render import render_project
 
-VERSION = "3.13"  # the newest schema, which has all that a file can say
+VERSION = "3.13"  # the newest schema version, which supports every key
 SECRETS = "/run/secrets"
-Tree = dict[str, Any]  # what is about to be YAML
+Tree = dict[str, Any]  # a mapping that will be serialized as YAML
 
 
 def render_stack(project: Project, version: str) -> Tree:
-    """Return the project in the shapes of a stack file; `version` is the file's own, or ""."""
+    """Return the project in the stack file format; `version` is the file's version, or ""."""
     rendered = render_project(project)
     rendered.pop("name", None)
     for service in rendered["services"].values():

@@ -1,4 +1,4 @@
-"""A project's services as containers of a swarm's tasks (ContainerSpec). Pure; see spec.py."""
+"""Translate a Compose service to the ContainerSpec of a swarm task. Pure; see spec.py."""
 
 from collections.abc import Callable, Mapping
 from contextlib import suppress
@@ -32,7 +32,9 @@ def drop_unset(value: Json) -> Json:
 def make_container_spec(
     project: Project, service: ComposeService, files: Callable[[str, str], str]
 ) -> Json:
-    """Build a swarm ContainerSpec; `files(kind, name)` gives a secret's or config's id."""
+    """Build a swarm ContainerSpec; `get_file_id(kind, name)` returns a secret's or config's ID.
+    Raises InvalidArgument for a `security_opt` that swarm services do not support.
+    """
     spec: Json = {
         "Image": service.image,
         "Command": list(service.entrypoint) if service.entrypoint is not None else None,
@@ -94,7 +96,10 @@ def _translate_health(check: Healthcheck | None) -> Json | None:
 
 
 def _translate_privileges(service: ComposeService) -> Json | None:
-    """Convert `security_opt` to a swarm's Privileges; refuse unsupported options."""
+    """Convert `security_opt` to swarm Privileges, or None if there are no options.
+
+    Raises InvalidArgument for an unsupported option.
+    """
     privileges: Json = {}
     for option in service.security_opt:
         key, _, value = option.replace("=", ":", 1).partition(":")
@@ -131,7 +136,7 @@ def _translate_tmpfs(entry: str) -> Json:
     target, _, text = entry.partition(":")
     options = dict(option.partition("=")[::2] for option in text.split(","))
     limits = {}
-    with suppress(KeyError, ValueError):  # a mount has no size in percent
+    with suppress(KeyError, ValueError):  # a mount does not support a size in percent
         limits["SizeBytes"] = parse_size_bytes(options["size"])
     with suppress(KeyError, ValueError):
         limits["Mode"] = int(options["mode"], 8)
@@ -160,7 +165,7 @@ def _add_volume(project: Project, volume: VolumeMount, mount_spec: Json) -> None
 def _translate_files(
     project: Project, service: ComposeService, kind: str, files: Callable[[str, str], str]
 ) -> list[Json]:
-    """Convert a service's secrets or configs to swarm references; `files` gives ids."""
+    """Convert a service's secrets or configs to swarm references, sorted by target."""
     references = service.secrets if kind == "secret" else service.configs
     known = project.secrets if kind == "secret" else project.configs
     translated = []

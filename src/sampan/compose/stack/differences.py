@@ -1,7 +1,7 @@
-"""The changes between a swarm service's spec and the one that its stack's file asks for. Pure.
+"""Compare a swarm service's current spec with the one that its stack file defines. Pure.
 
-Both documents are brought to one form first: a member that is left out and one that spells out the
-default mean the same, whichever client wrote them.
+Both specs are normalized first: an omitted field and one that is set to its default are equal,
+whichever client wrote them.
 """
 
 from collections.abc import Iterator, Mapping
@@ -49,24 +49,24 @@ def list_differences(held: Mapping[str, Any], wanted: Mapping[str, Any]) -> list
 
 
 def has_same_tasks(held: Mapping[str, Any], wanted: Mapping[str, Any]) -> bool:
-    """Return whether both specs ask for the same containers."""
+    """Return whether both specs have equivalent task templates."""
     return bool(_normalise_spec(held).get(TASK) == _normalise_spec(wanted).get(TASK))
 
 
 def must_replace_tasks(held: Mapping[str, Any], wanted: Mapping[str, Any]) -> bool:
-    """Return whether the running tasks are replaced when the service gets the wanted spec."""
+    """Return whether the running tasks are replaced when the service gets the desired spec."""
     before = _normalise_spec(held)
     after = _normalise_spec(wanted)
     return any(before.get(part) != after.get(part) for part in (TASK, "EndpointSpec"))
 
 
 def _normalise_spec(spec: Mapping[str, Any]) -> Json:
-    """Strip a service spec of defaults and other members that a comparison ignores."""
+    """Strip a service spec of defaults and other fields that a comparison ignores."""
     policies = {key: _normalise_policy(spec.get(key) or {}) for key in _POLICIES}
     labels = {key: text for key, text in (spec.get("Labels") or {}).items() if key != STACK_IMAGE}
     normalised: Json = _drop_defaults("", {**spec, **policies, "Labels": labels})
     normalised.get(TASK, {}).get("ContainerSpec", {}).pop("ImageID", None)  # the manager sets it
-    if SCALES in labels:  # autoscaled: the file's number doesn't count
+    if SCALES in labels:  # autoscaled: the file's replica count is ignored
         normalised.get("Mode", {}).get("Replicated", {}).pop("Replicas", None)
     return normalised
 
@@ -77,7 +77,7 @@ def _normalise_policy(policy: Mapping[str, Any]) -> Json:
 
 
 def _drop_defaults(inside: str, value: Any) -> Any:
-    """Drop empty and default values, and sort the lists whose order means nothing."""
+    """Drop empty and default values, and sort the lists whose order is not significant."""
     if isinstance(value, Mapping):
         parts = {key: _drop_defaults(key, value[key]) for key in sorted(value)}  # for `repr` below
         if inside in _FOLDERS and (file := parts.get("File")):
@@ -123,7 +123,7 @@ def _compare(path: tuple[str, ...], before: Any, after: Any) -> Iterator[str]:
 
 
 def _to_mapping(value: Any) -> dict[str, str]:
-    """Return a mapping, or a list of KEY=VALUE texts, as a dict by key."""
+    """Return a mapping, or a list of KEY=VALUE strings, as a dict by key."""
     if isinstance(value, Mapping):
         return dict(value)
     return {text.partition("=")[0]: text for text in value or ()}

@@ -14,7 +14,7 @@ from sampan.compose.stack.spec import IMAGE, make_service_spec
 from sampan.errors import InvalidArgument
 
 GLOBAL_NETWORKS = frozenset({"host", "none", "bridge"})
-PinImage = Callable[[Json], str]  # gives a spec's image its digest; returns a warning or ""
+PinImage = Callable[[Json], str]  # pins a spec's image to a digest; returns a warning or ""
 
 
 def list_stack_objects(client: Client, kind: str, name: str) -> list[Json]:
@@ -25,7 +25,7 @@ def list_stack_objects(client: Client, kind: str, name: str) -> list[Json]:
 
 
 def list_unwanted_services(client: Client, project: Project) -> list[Json]:
-    """Return the stack's services that its files no longer name."""
+    """Return the stack's services that its files no longer define."""
     wanted = {prefix_with_stack(project, name) for name in project.services}
     there = list_stack_objects(client, "services", project.name)
     return [service for service in there if service["Spec"]["Name"] not in wanted]
@@ -69,7 +69,7 @@ def make_network_body(project: Project, network: ComposeNetwork, name: str) -> J
 
 
 def _check_external(client: Client, name: str) -> None:
-    """Refuse an external network unless it is predefined or exists with swarm scope."""
+    """Raise InvalidArgument unless an external network is predefined or has swarm scope."""
     if name in GLOBAL_NETWORKS:
         return
     network = client.find(f"/networks/{quote(name)}")
@@ -86,7 +86,10 @@ def _check_external(client: Client, name: str) -> None:
 
 
 def pair_files(client: Client, project: Project, kind: str) -> Iterator[tuple[Json, Json | None]]:
-    """Yield each secret's or config's wanted spec, with the existing object or None."""
+    """Yield each secret's or config's desired spec, with the existing object or None.
+
+    Skips external objects. Raises InvalidArgument if a file cannot be read.
+    """
     objects = project.secrets if kind == "secret" else project.configs
     for key, file_object in sorted(objects.items()):
         if file_object.external:
@@ -103,7 +106,10 @@ def pair_files(client: Client, project: Project, kind: str) -> Iterator[tuple[Js
 
 
 def _read_content(project: Project, file_object: FileObject, name: str) -> bytes:
-    """Return a secret's or config's content, from its file or its inline text."""
+    """Return a secret's or config's content, from its file or its inline text.
+
+    Raises InvalidArgument if the file cannot be read.
+    """
     if not file_object.file:
         return file_object.content.encode("utf-8", "surrogateescape")
     file = project.working_dir / file_object.file
@@ -120,9 +126,10 @@ def pair_services(
     identify: Callable[[str, str], str],
     pin_image: PinImage,
 ) -> Iterator[tuple[Json, Json | None, str]]:
-    """Yield each service's wanted spec, the existing service or None, and a warning or "".
+    """Yield each service's desired spec, the existing service or None, and a warning or "".
 
-    `policy` says when images are pinned to a digest. `identify` finds a secret's or config's id.
+    `policy` controls when images are pinned to a digest. `get_file_id` returns a secret's or
+    config's ID. In the existing service's spec, network IDs are replaced with names.
     """
     there = {
         service_object["Spec"]["Name"]: service_object

@@ -1,4 +1,4 @@
-"""A project's services as services of a swarm: the documents that `stack deploy` sends. Pure.
+"""Translate Compose services to the swarm service specs that `stack deploy` sends. Pure.
 
 Objects are named PROJECT_KEY and carry the stack's label, which is used to find them. Keys that
 Swarm does not support are rejected with file and line, so that a service never runs without a
@@ -63,7 +63,7 @@ UNSUPPORTED = (
 
 
 def find_unsupported_key(tree: Mapping[str, Any]) -> BadKey | None:
-    """Return an error for the first key that a swarm's services can't have, or None."""
+    """Return an error for the first key that swarm services do not support, or None."""
     if tree.get("jobs"):
         return BadKey(("jobs",), "a stack's jobs are services with `deploy.mode: replicated-job`")
     for name, service in (tree.get("services") or {}).items():
@@ -77,9 +77,10 @@ def find_unsupported_key(tree: Mapping[str, Any]) -> BadKey | None:
 def make_service_spec(
     project: Project, service: ComposeService, files: Callable[[str, str], str]
 ) -> Json:
-    """Return a swarm service's spec. Raises InvalidArgument.
+    """Return a swarm service's spec.
 
-    `files` returns the id of a secret or config for its kind and real name.
+    `get_file_id` returns the ID of a secret or config for its kind and real name. Raises
+    InvalidArgument for a missing image, a published port range or an unsupported `security_opt`.
     """
     if not service.image:
         raise InvalidArgument(
@@ -230,7 +231,10 @@ def _translate_policy(config: UpdateConfig | None) -> Json | None:
 
 
 def _translate_endpoint(service: ComposeService) -> Json:
-    """Convert a service's ports and endpoint mode to a swarm's EndpointSpec."""
+    """Convert a service's ports and endpoint mode to a swarm EndpointSpec.
+
+    Raises InvalidArgument for a range of published ports.
+    """
     ports = []
     for port in service.ports:
         first, _, last = port.published.partition("-")

@@ -47,7 +47,10 @@ def find_attachment(record: HistoryRecord, kind: str) -> BlobDescriptor:
 
 
 def list_materials(context: Context, record: HistoryRecord) -> list[dict[str, Any]]:
-    """Return the sources that the build's provenance lists, with their digests."""
+    """Return the sources that the build's provenance lists, with their digests.
+
+    Returns an empty list without provenance. Raises Exit if the provenance is not valid JSON.
+    """
     provenances = [
         attachment
         for attachment in list_attachments(record)

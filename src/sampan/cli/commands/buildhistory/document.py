@@ -110,7 +110,7 @@ def _describe_outcome(record: HistoryRecord) -> Document:
 
 
 def _take_config(attributes: dict[str, str]) -> Document:
-    """Remove the attributes that belong to `Config`, and return that member."""
+    """Remove the attributes that belong to `Config`, and return that field."""
     config: Document = {}
     for name, key in _CONFIG.items():
         value = attributes.get(key)
@@ -149,7 +149,7 @@ def _format_local_time(moment_ns: int) -> str:
 
 
 def drop_empty(document: Document) -> Document:
-    """Return the document without empty members, except counts, `Ref` and `Config`."""
+    """Return the document without empty fields, except counts, `Ref` and `Config`."""
     kept: Document = {}
     for name, value in document.items():
         if isinstance(value, dict):

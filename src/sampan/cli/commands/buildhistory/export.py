@@ -31,6 +31,10 @@ REFERENCE = "vnd.buildkit.history.reference"
 
 
 def run_buildx_history_export(context: Context, flags: Flags, names: list[str]) -> None:
+    """Export the named build records, by default the newest, to --output or stdout.
+
+    Raises Exit if no record is found or the output would go to a terminal.
+    """
     check_builder(context, flags)
     if flags.on("all") and names:
         raise Exit(1, "ERROR: cannot specify refs when using --all")
@@ -66,7 +70,7 @@ class _Layout:
         return {"mediaType": kind, "digest": digest, "size": len(data)}
 
     def add_document(self, kind: str, document: Document) -> Document:
-        """Add a JSON document as a blob of media type `kind`; return its descriptor."""
+        """Add a JSON document as a blob, and return its descriptor."""
         return self.add(kind, encode_indented(document, "  ").encode())
 
     def pack(self, manifests: list[Document]) -> bytes:

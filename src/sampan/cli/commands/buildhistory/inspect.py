@@ -91,7 +91,7 @@ def _format_value(value: object) -> str:
 
 
 def _pick_rows(document: Document, names: dict[str, str]) -> list[tuple[str, str]]:
-    """Return (title, value) rows for the non-empty members that `names` maps to titles."""
+    """Return (title, value) rows for the non-empty fields that have an entry in `titles`."""
     return [
         (f"{title}:", _format_value(document[name]))
         for name, title in names.items()

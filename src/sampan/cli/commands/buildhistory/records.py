@@ -5,7 +5,7 @@
     ^1          the second newest record
 
 Filters are buildx's: `ref`, `repository` and `status` by `=` and `!=`; `startedAt`, `completedAt`
-and `duration` by `<`, `<=`, `>`, `>=`, with a time or how long ago it was.
+and `duration` by `<`, `<=`, `>`, `>=`, with a timestamp or a duration.
 """
 
 import operator
@@ -65,7 +65,7 @@ def find_record(context: Context, reference: str = "") -> HistoryRecord:
 
 
 def _read_offset(reference: str) -> int:
-    """Parse a build reference of the form `^N` and return N."""
+    """Parse a build reference of the form `^N` and return N. Raises Exit if N is invalid."""
     if not reference[1:].isdecimal():
         raise Exit(1, f'ERROR: invalid offset "{reference}"')
     return int(reference[1:])
@@ -125,7 +125,7 @@ def read_filter(text: str) -> Test:
 def _compare_text(
     read: Callable[[HistoryRecord], str], value: str, *, whole: bool, equal: bool
 ) -> Test:
-    """Build a record filter on the text from `read`: equal, containing, or unequal."""
+    """Build a record filter on a string field: equal, containing, or unequal."""
     if not equal:
         return lambda record: read(record) != value
     return lambda record: read(record) == value if whole else value in read(record)

@@ -61,7 +61,7 @@ def _name_record(context: Context, record: HistoryRecord) -> str:
 
 
 def _make_listing(context: Context, *, whole: bool) -> Listing:
-    """Define the table of `buildx history ls`; `whole` keeps long names uncut."""
+    """Define the table of `buildx history ls`; `no_trunc` disables the truncation of names."""
 
     def name(record: HistoryRecord) -> str:
         record_name = _name_record(context, record)
@@ -106,7 +106,10 @@ def _describe_record(context: Context, record: HistoryRecord) -> dict[str, objec
 
 
 def _find_repository() -> str:
-    """Return the remote URL of the current git repository, without credentials."""
+    """Return the remote URL of the current git repository, without credentials.
+
+    Raises Exit if git is not installed, or if there is no `origin` or `upstream` remote.
+    """
     import subprocess
 
     from sampan.lib.web.url_secrets import hide_credentials

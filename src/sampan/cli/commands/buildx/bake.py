@@ -130,6 +130,10 @@ def _check_privileges(
 
 
 def run_buildx_bake(context: Context, flags: Flags, names: list[str]) -> None:
+    """Build the named targets and their dependencies in sequence, or handle --list or --print.
+
+    Raises Unsupported for a remote definition, and Exit at the first failed build.
+    """
     if names and names[0].startswith(REMOTE):
         raise Unsupported("bake of a remote definition is not supported: clone it first")
     file = _read_files(context, flags)
@@ -167,9 +171,10 @@ def _build(
     *,
     told: dict[str, object] | None,
 ) -> str:
-    """Build one target, put its metadata into `told`, and return the image's id.
+    """Build one target, store its result in `metadata`, and return the image ID or "".
 
-    `told` is None for a target that only serves others as a context; its outputs are left out.
+    `metadata` is None for a target that is only another target's context; its outputs are skipped.
+    Raises Exit if the build fails.
     """
     from sampan.cli.commands.images.build import BUILD
 

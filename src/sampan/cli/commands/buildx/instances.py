@@ -58,7 +58,7 @@ class Builders:
         self._write(self._folder / "instances" / name, values)
 
     def use(self, name: str, address: str) -> None:
-        """Save the named builder as the current one for the engine at `address`."""
+        """Save the builder as the current one for the engine at `address`. Raises NotFound."""
         self.check(name)
         chosen = "" if name == DEFAULT else name
         self._write(self._folder / "current", {"Key": address, "Name": chosen, "Global": False})

@@ -81,7 +81,10 @@ EXPORT = Verb(
 def _list_copy_containers(
     context: ComposeContext, service: str, flags: Flags, *, several: bool
 ) -> list[ObservedContainer]:
-    """Return the service's containers: all for `several`, else the first or `--index`."""
+    """Return the containers to copy to (all) or from (the first); --index selects one.
+
+    Raises Exit if there is none.
+    """
     containers = list_service_containers(context, [service], oneoff=flags.on("all"))
     if index := flags.number("index"):
         containers = [container for container in containers if container.number == index]

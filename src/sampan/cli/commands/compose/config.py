@@ -44,6 +44,10 @@ _LISTS = (  # if several are given, the first in this order takes precedence
 
 
 def run_compose_config(context: ComposeContext, flags: Flags, names: list[str]) -> None:
+    """Print the project or one of its lists; --output writes the project to a file.
+
+    With --quiet, only validates the files. Raises Exit for an unsupported --format.
+    """
     asked = next((name for name in _LISTS if flags.value(name)), "")
     if asked == "variables":
         _print_variables(context, flags, names)

@@ -1,7 +1,7 @@
 """State shared by all `compose` subcommands: the project, the engine and the progress display.
 
-A subcommand that needs the Compose files calls `project()`. A subcommand that operates on
-containers calls `project_if_any()` and `project_name()`: an explicitly named project is found by
+A subcommand that needs the Compose files calls `get_project()`. A subcommand that operates on
+containers calls `find_project()` and `get_project_name()`: an explicitly named project is found by
 its labels, regardless of the files in the directory, and its env files may be missing.
 """
 
@@ -75,7 +75,7 @@ class ComposeContext:
         }
 
     def load_options(self, names: Sequence[str] = (), *, needed: bool = True) -> LoadOptions:
-        """Build the options to load the named services, with dependencies if `needed`."""
+        """Build the options to load the named services, by default with their dependencies."""
         from sampan.compose.load.load import LoadOptions
 
         return LoadOptions(
@@ -98,9 +98,10 @@ class ComposeContext:
     def project(
         self, names: Sequence[str] = (), *, needed: bool = True, complete: bool = True
     ) -> Project:
-        """Load the project with the named services and, if `needed`, their dependencies.
+        """Load the project with the named services, by default with their dependencies.
 
-        Warnings are printed once. `complete` also reads the services' env files.
+        The result is cached, and warnings are printed once. Raises SampanError if the Compose files
+        are missing or invalid.
         """
         from sampan.compose.load.load import load_project
         from sampan.compose.model.label_checks import list_deploy_warnings
@@ -121,7 +122,8 @@ class ComposeContext:
     def project_if_any(self, names: Sequence[str] = (), *, needed: bool = True) -> Project | None:
         """Load the project, or return None if only its name is known.
 
-        That is so with `-p` but no `-f`, and with COMPOSE_PROJECT_NAME if the files can't be read.
+        That is the case with `-p` but no `-f`, and with COMPOSE_PROJECT_NAME if the files can't be
+        read.
         """
         if self.flags.text("project-name") and not self.flags.items("file"):
             return None
@@ -138,6 +140,8 @@ class ComposeContext:
         return (named or self.variables.get("COMPOSE_PROJECT_NAME", "")).lower()
 
     def project_name(self) -> str:
+        """Return the project's name, loading the Compose files unless `-p` is given without `-f`.
+        """
         project = self.project_if_any()
         return project.name if project else self._get_given_name()
 
@@ -147,7 +151,10 @@ class ComposeContext:
 
     @property
     def parallel(self) -> int:
-        """Return how many requests may run at once; 0 means no limit."""
+        """Return how many requests may run at once; 0 means no limit.
+
+        Raises Exit if COMPOSE_PARALLEL_LIMIT is not an integer.
+        """
         given = self.flags.number("parallel")
         if not self.flags.given("parallel"):
             text = self.variables.get(PARALLEL_VARIABLE, "")
@@ -179,7 +186,7 @@ class ComposeContext:
 
     @property
     def progress(self) -> str:
-        """Return the kind of display: auto, tty, plain, json or quiet."""
+        """Return the progress mode: auto, tty, plain, json or quiet."""
         return self.flags.text("progress") or self.environment.get("COMPOSE_PROGRESS", "auto")
 
     def warn(self, text: str) -> None:

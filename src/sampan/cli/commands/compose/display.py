@@ -49,7 +49,7 @@ class StepDisplay:
         return self
 
     def __exit__(self, *_failure: object) -> None:
-        """End the display."""
+        """Close the display."""
 
     @contextmanager
     def suspended(self) -> Iterator[None]:

@@ -76,7 +76,7 @@ class Foreground:
         self._short_names: dict[str, str] = {}
         self._diagnosed: set[str] = set()  # services whose failure was already diagnosed
         self._status = 0
-        self._chosen_status: int | None = None  # of the service in --exit-code-from
+        self._chosen_status: int | None = None  # None until that service exits
 
     def _list_attached_services(self) -> set[str]:
         """Return the services whose output is shown."""
@@ -176,7 +176,7 @@ class Foreground:
         )
 
     def _begin_watch(self) -> Callable[[], object]:
-        """Begin to record file changes for `--watch`; return a function that starts reacting."""
+        """Start recording file changes for `--watch`; return a function that starts the watcher."""
         if not self._flags.on("watch"):
             return lambda: None
 
@@ -262,6 +262,7 @@ class Foreground:
         return True
 
     def _find_exit_status(self, service: str) -> int:
+        """Return the exit code of the service's first container, or 0 if it has none."""
         every = list_containers(self._context.api, self._project.name)
         containers = [container for container in every if container.service == service]
         if not containers:
@@ -270,7 +271,7 @@ class Foreground:
         return int(state["ExitCode"])
 
     def _list_containers(self) -> list[ObservedContainer]:
-        """Return the containers to stop with the command: of the named services, else all."""
+        """Return the containers of the named services, or of all services if none is named."""
         containers = list_containers(self._context.api, self._project.name)
         meant = self._names or self._project.services
         return [container for container in containers if container.service in meant]
@@ -278,7 +279,7 @@ class Foreground:
     # Stopping
 
     def _join(self) -> None:
-        """Wait a short while for each thread that prints a container's output."""
+        """Wait up to `JOIN_TIMEOUT_S` for each thread that prints a container's output."""
         for reader in list(self._readers.values()):
             reader.join(JOIN_S)
 
@@ -322,7 +323,10 @@ class Foreground:
 
 
 class OutputThread:
-    """A thread that copies one container's output; `ended` is set when it is done."""
+    """A thread, started at once, that copies one container's output.
+
+    A SampanError is stored in `failure`, and an OSError is ignored.
+    """
 
     def __init__(self, copy: Callable[[], None]) -> None:
 
@@ -338,7 +342,7 @@ class OutputThread:
         except SampanError as error:
             self.failure = error  # ignored when following: container events report the cause
         except OSError:
-            return  # the stream was closed from our side
+            return  # the CLI closed the stream
         finally:
             self.ended = True
 

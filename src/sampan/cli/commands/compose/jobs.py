@@ -90,9 +90,9 @@ class ProjectJobs:
         return content in map(self._find_content, names)
 
     def _find_content(self, reference: str) -> tuple[object, object] | None:
-        """Return an image's layers and settings, without its labels.
+        """Return an image's layers and config without its labels, or None if it is missing.
 
-        Ids can't be compared: the same `build` gives each service and job its own label.
+        IDs can't be compared: the same `build` gives each service and job its own label.
         """
         image = self._context.api.find_image(reference)
         if image is None:
@@ -129,7 +129,10 @@ class ProjectJobs:
             self._call("Remove", jobs.JobRemoval(self._name(key), "remove"), Empty)
 
     def run(self, key: str) -> int:
-        """Run a job now, print its output, and return its exit status. Ctrl-C cancels the run."""
+        """Run a job now, print its output, and return its exit status.
+
+        Ctrl-C cancels the run. Raises NotFound if the job is not scheduled yet.
+        """
         name = self._name(key)
         try:
             run = self._call("Run", jobs.JobStart(name), jobs.RunReply).run
@@ -155,6 +158,7 @@ class ProjectJobs:
         return run
 
     def _print_output(self, container: str) -> None:
+        """Follow and print the container's log until it exits; engine errors are ignored."""
         api = self._context.api
         cli = self._context.cli
         with suppress(SampanError):  # the container was removed, or its log driver stores no logs
@@ -193,6 +197,7 @@ class JobChanges(ProjectJobs):
     def apply(
         self, project: Project, containers: Mapping[str, Sequence[str]], progress: Progress
     ) -> None:
+        """Remove the orphaned jobs, then create or replace the scheduled jobs."""
         for key in self._removed:
             self.remove(key, progress)
         for job in self._scheduled:
@@ -203,7 +208,7 @@ def check_scheduled(project: Project, job: ComposeService) -> None:
     """Validate the schedule, and raise NotHonoured for settings that the engine cannot apply."""
     if len(job.schedule) > 1:
         raise NotHonoured(job.name, "triggers.schedule", "can have one entry only")
-    parse_schedule(job.schedule[0].cron)  # its time zone is left to the engine's database
+    parse_schedule(job.schedule[0].cron)  # the engine validates the time zone
     for kind, file, *_ in list_injected(project, job):
         raise NotHonoured(job.name, f'{kind} "{file.name}"', "needs `file` in a scheduled job")
 

@@ -43,7 +43,7 @@ def _make_image_row(context: ComposeContext, container: ObservedContainer) -> di
 
 
 def _split_image_name(asked: str, tags: list[str]) -> tuple[str, str]:
-    """Return the repository and tag of the image `asked`, or of `tags[0]` if `asked` is an ID."""
+    """Return the repository and tag of `reference`, or of `tags[0]` if `reference` is an ID."""
     if asked.startswith("sha256:"):
         asked = tags[0] if tags else ""
     if not asked:
@@ -95,7 +95,7 @@ def _list_projects(containers: Iterable[ObservedContainer]) -> list[dict[str, st
 
 
 def _count_states(members: list[ObservedContainer]) -> str:
-    """Return a text such as "exited(1), running(2)"."""
+    """Return a summary such as "exited(1), running(2)"."""
     states = sorted(member.state for member in members)
     return ", ".join(f"{state}({states.count(state)})" for state in dict.fromkeys(states))
 

@@ -1,6 +1,6 @@
 """`compose`: global options and subcommand dispatch.
 
-    sampan compose [-f FILE] [-p NAME] [--profile NAME] ... VERB ...
+    sampan compose [-f FILE] [-p NAME] [--profile NAME] ... COMMAND ...
 
 `VERBS` names the subcommands' modules, which are imported on demand. Exit statuses are Docker
 Compose's: 1 for failures and wrong usage, the program's own status for `run`, `exec` and `up

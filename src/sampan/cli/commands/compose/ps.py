@@ -97,7 +97,10 @@ def make_listing(*, full: bool, engines: bool = False) -> Listing:
 
 
 def _read_statuses(flags: Flags) -> list[str]:
-    """Return the container states that `--status` and `--filter` select."""
+    """Return the container states that `--status` and `--filter` select.
+
+    Raises InvalidArgument for an unknown filter or state.
+    """
     wanted = flags.items("status")
     if text := flags.text("filter"):
         key, equals, value = text.partition("=")
@@ -165,6 +168,10 @@ PS = Verb(
 
 
 def run_compose_port(context: ComposeContext, flags: Flags, words: list[str]) -> None:
+    """Print the host address of a service's private port, or all its port bindings.
+
+    Raises Exit if the service is not running or the port is not published.
+    """
     service, text = (*words, "")[:2]
     if words[1:] and (not text.isdecimal() or int(text) > 65535):
         raise Exit(1, f'strconv.ParseUint: parsing "{text}": invalid syntax')

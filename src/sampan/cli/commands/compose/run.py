@@ -161,7 +161,7 @@ class OneOffRun:
             self._context.warn(error.message)
 
     def attached(self, container: str) -> int:
-        """Start the container with our streams attached, and return its exit status."""
+        """Start the container with stdio attached, and return its exit status, or 0 on detach."""
         client = self._context.cli.client
         try:
             return stay_attached(

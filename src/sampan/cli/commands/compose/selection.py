@@ -24,7 +24,7 @@ def check_services(context: ComposeContext, names: Sequence[str]) -> None:
 def load_known_project(context: ComposeContext, names: Sequence[str] = ()) -> Project:
     """Return the project from its files, else from its containers' labels.
 
-    It has the named services and their dependencies. Raises NoSuchService.
+    The project includes the named services and their dependencies. Raises NoSuchService.
     """
     project = context.project_if_any(names)
     if project is not None:

@@ -123,6 +123,10 @@ def run_compose_push(context: ComposeContext, flags: Flags, names: list[str]) ->
 def _push_service_image(
     context: ComposeContext, display: StepDisplay, service: ComposeService, flags: Flags
 ) -> None:
+    """Push a service's image and report the result.
+
+    Raises SampanError on failure, unless --ignore-push-failures is set.
+    """
     reporter = StepReporter(display, service.name, near=True)
     reporter.working("Pushing")
     try:

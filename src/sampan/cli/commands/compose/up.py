@@ -22,7 +22,7 @@ ABORTS = ("abort-on-container-exit", "abort-on-container-failure", "exit-code-fr
 
 
 def _check_flags(flags: Flags) -> None:
-    """Refuse unsupported or conflicting flags of `compose up`."""
+    """Raise Unsupported for --menu, and Exit for conflicting flags of `compose up`."""
     if flags.on("menu"):
         raise Unsupported(
             "up --menu is not supported: use --watch to watch files and Ctrl-C to stop"
@@ -48,6 +48,10 @@ def _check_flags(flags: Flags) -> None:
 
 
 def run_compose_up(context: ComposeContext, flags: Flags, names: list[str]) -> int:
+    """Bring the project up, attached unless --detach, --wait or --no-start is set.
+
+    Returns the exit status. A dry run prints the plan and returns 2 if anything would change.
+    """
     _check_flags(flags)
     choices = read_up_options(context, flags, names)
     if flags.on("always-recreate-deps") and flags.on("no-recreate"):
@@ -62,7 +66,7 @@ def run_compose_up(context: ComposeContext, flags: Flags, names: list[str]) -> i
     if not project.list_enabled() and not context.flags.on("all-resources"):
         raise Exit(1, "no service selected")
     if context.dry_run:
-        plan_jobs(context, project, choices)  # refuses what a real `up` would
+        plan_jobs(context, project, choices)  # rejects the same jobs as a real `up`
         return print_dry_run(context, project, choices)
     if flags.on("detach") or flags.on("wait") or flags.on("no-start"):
         return _converge_detached(context, flags, project, choices)

@@ -32,7 +32,7 @@ from sampan.lib.records import replace
 from sampan.lib.text.flags import Flag, Flags
 from sampan.linux.treewatch import TreeWatch
 
-QUIET_S = 0.3  # debounce interval: react once per burst of changes
+QUIET_S = 0.3  # react once per burst of changes
 OLDER_SYNC = "x-initialSync"
 REMOVE = ("rm", "-rf", "--")
 
@@ -63,7 +63,11 @@ class Watcher:
         self._tree: TreeWatch | None = None
 
     def begin(self) -> None:
-        """Begin to record changes, for `run` to react to. Raises SampanError."""
+        """Start recording file changes, for `run` to react to.
+
+        Raises Unsupported on a system other than Linux, and SampanError if a path cannot be
+        watched.
+        """
         roots = list(dict.fromkeys(rule.root for rule in self._rules))
         if platform.system() != "Linux":
             raise Unsupported(
@@ -75,7 +79,7 @@ class Watcher:
             raise SampanError(f"watch {error.filename}: {error.strerror}") from error
 
     def run(self) -> None:
-        """React to changes until interrupted; call `begin` first. Raises SampanError."""
+        """React to changes until interrupted; call `start_recording` first. Raises SampanError."""
         assert self._tree is not None
         try:
             with self._tree as tree:
@@ -130,7 +134,7 @@ class Watcher:
                 self._context.err(f"{error.message}\n")
 
     def _react_for(self, service: str, reaction: WatchReaction) -> None:
-        """Rebuild a service, or sync files, run hooks and restart, as the reaction says."""
+        """Rebuild a service, or sync files, run hooks and restart, according to the reaction."""
         if reaction.rebuild:
             self._say(f'Rebuilding service(s) ["{service}"] after changes were detected...')
             self._rebuild(service)

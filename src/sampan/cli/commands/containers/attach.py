@@ -10,7 +10,7 @@ from sampan.lib.text.flags import Flag, Flags
 
 
 def _check_running(inspected: dict[str, Any]) -> None:
-    """Exit with an error if the container is stopped, paused or restarting."""
+    """Raise Exit if the container is stopped, paused or restarting."""
     state = inspected["State"]
     if not state["Running"]:
         raise Exit(1, "You cannot attach to a stopped container, start it first")

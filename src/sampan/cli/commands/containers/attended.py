@@ -1,7 +1,7 @@
 """`run` in one request, `POST /sampan/run`, which only Sampan's engine offers.
 
-The engine first sends JSON messages: the container is created, then started. Our standard streams
-are then joined to the container's, and a last message brings its exit status.
+The engine first sends JSON messages: the container is created, then started. The CLI's standard
+streams are then attached to the container, and a final message carries its exit status.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ class _Frames(FrameWriter):
         self.last = b""
 
     def _deliver(self, part: bytes) -> None:
-        """Collect the engine's own message in `last`; write other frame parts as output."""
+        """Collect the engine's JSON message in `last`; write other frame parts as output."""
         if self._stream == NEWS:
             self.last += part
         else:
@@ -64,7 +64,7 @@ class SingleRequestRun:
         return told
 
     def _fill_buffer(self, size: int) -> None:
-        """Receive until the buffer has at least `size` bytes; raise if the stream ends."""
+        """Receive until the buffer has at least `size` bytes; raise ConnectFailed on EOF."""
         while len(self._data) < size:
             try:
                 more = self._stream.recv(CHUNK)

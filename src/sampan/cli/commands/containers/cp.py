@@ -60,6 +60,7 @@ def _resolve_link(path: str, link_target: str) -> str:
 def _copy_from_container(
     context: Context, flags: Flags, container: str, inside: str, local: str
 ) -> int:
+    """Copy a container path to a local path, or as a tar archive to stdout for "-"."""
     path = inside
     rename = ""
     if flags.on("follow-link"):
@@ -110,7 +111,7 @@ def _unpack(
 
 
 def _pack(source: CopySource, name: str, *, follow: bool) -> Iterator[bytes]:
-    """Yield the local source as a tar archive whose root is `name` ("" keeps its own name)."""
+    """Yield the local source as a tar archive whose root is `name` ("" keeps the name)."""
     from sampan.cli.tarwriter import END, Packer
 
     packer = Packer()
@@ -140,6 +141,10 @@ def _find_container_target(context: Context, container: str, path: str) -> CopyT
 def _copy_to_container(
     context: Context, flags: Flags, local: str, container: str, inside: str
 ) -> int:
+    """Copy a local path, or for "-" a tar archive from stdin, into the container.
+
+    Raises Exit if the source is missing or the destination has the wrong type.
+    """
     source = None if local == "-" else stat_local_source(local, follow=flags.on("follow-link"))
     target = _find_container_target(context, container, inside)
     if source is None:

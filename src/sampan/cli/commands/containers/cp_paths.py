@@ -1,8 +1,8 @@
 """Path rules of `cp`: the destination directory and name of copied files.
 
-They are those of `cp -a`. A source directory goes into an existing directory under its own name, or
-becomes the destination if that doesn't exist. `/.` at the end of a source means its content; `/` at
-the end of a destination means that it must be a directory.
+The rules are those of `cp -a`. A source directory goes into an existing directory under its own
+name, or becomes the destination if that doesn't exist. `/.` at the end of a source means its
+content; `/` at the end of a destination means that it must be a directory.
 """
 
 import os
@@ -53,7 +53,7 @@ def is_written_as_directory(path: str) -> bool:
 
 
 class CopyTarget:
-    """The destination of a copy: its path as written, and what is there now."""
+    """The destination of a copy: its path as written, and what currently exists at that path."""
 
     def __init__(self, path: str, *, exists: bool, is_directory: bool) -> None:
         self.path = path
@@ -64,7 +64,7 @@ class CopyTarget:
 def plan_copy(source: CopySource, target: CopyTarget) -> tuple[str, str]:
     """Return the directory to unpack in, and the new name of the archive's root ("" keeps it).
 
-    Raises Exit for a directory onto a file, and for a file into a directory that isn't there.
+    Raises Exit for a directory onto a file, and for a file into a directory that does not exist.
     """
     if target.exists and target.is_directory:
         return target.path, ""

@@ -75,7 +75,7 @@ class CidFile:
             raise SampanError(f"failed to create the container ID file: {error}") from error
 
     def write(self, container: str) -> None:
-        """Write the container's id to the file and close it, if a file was asked for."""
+        """Write the container's id to the file and close it, unless it is disabled."""
         if self._file is not None:
             self._file.write(container)
             self._file.close()
@@ -89,6 +89,7 @@ class CidFile:
 
 
 def _pull(context: Context, flags: Flags, image: str, *, is_missing: bool) -> None:
+    """Pull the image, printing progress to stderr unless --quiet is set."""
     from sampan.cli.commands.images.transfer import request_pull
     from sampan.cli.progress import show_progress
 

@@ -12,6 +12,7 @@ from sampan.lib.text.flags import Flag, Flags
 
 
 def run_debug(context: Context, flags: Flags, words: list[str]) -> int:
+    """Run a debug shell or command, and return its exit status, or 1 if the user detaches."""
     name, *command = words
     client = context.client
     client.require(features.DEBUG, "debug")

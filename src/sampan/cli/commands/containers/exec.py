@@ -52,6 +52,7 @@ def run_process(client: Client, container: str, flags: Flags, request: dict[str,
 
 
 def run_exec(context: Context, flags: Flags, words: list[str]) -> int:
+    """Run a command in a container, and return its exit status, or 1 if the user detaches."""
     name, *command = words
     keys = flags.text("detach-keys") or context.config.text("detachKeys")
     env = _read_environment(flags)

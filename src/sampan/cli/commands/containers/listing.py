@@ -145,7 +145,7 @@ def format_binding(binding: Item) -> str:
 
 
 def _format_range(address: str, kind: str, held: list[int]) -> str:
-    """Format the ports `held` (first, last) of protocol `kind` as `ps` shows them."""
+    """Format a range of ports, given as (first, last), as `ps` shows it."""
     first, last = held
     text = str(first) if first == last else f"{first}-{last}"
     return f"{_format_host(address)}:{text}->{text}/{kind}" if address else f"{text}/{kind}"

@@ -1,8 +1,9 @@
 """`run` (create, attach, start, wait) and `create`.
 
 Sampan's engine does all of `run` in one request. Other engines get the steps in the order which
-they rely on: create, attach, wait, start. The wait's header is answered at once, so nothing between
-start and exit is missed. If the image is missing, it is pulled and the first request is made again.
+they rely on: create, attach, wait, start. The engine sends the wait's response header immediately,
+so nothing between start and exit is missed. If the image is missing, it is pulled and the first
+request is made again.
 """
 
 from __future__ import annotations
@@ -69,7 +70,7 @@ def _print_id(context: Context, container: str, body: dict[str, Any]) -> None:
 
 
 class _FirstRequest:
-    """The first request. `attended` is set if it runs the container, not only creates it."""
+    """The create request. `single_request` is set if the request also runs the container."""
 
     def __init__(self, context: Context, flags: Flags, body: dict[str, Any]) -> None:
         self.attended: SingleRequestRun | None = None
@@ -84,7 +85,7 @@ class _FirstRequest:
         self._by_steps = bool(flags.text("cidfile") or flags.on("use-api-socket"))
 
     def post(self, query: list[tuple[str, str]]) -> Any:
-        """Create the container, by `/sampan/run` if possible, and return the engine's answer."""
+        """Create the container, by `/sampan/run` if possible, and return the response."""
         if not self._by_steps:
             try:
                 return self._attend(query)
@@ -95,7 +96,7 @@ class _FirstRequest:
         return self._client.post("/containers/create", query, self._body)
 
     def _attend(self, query: list[tuple[str, str]]) -> Any:
-        """Create and run the container over one connection; return the first answer."""
+        """Create and run the container over one connection; return the first message."""
         query = [*query, *self._query]
         hijacked = self._client.hijack("/sampan/run", query, self._body, _load_the_rest)
         from sampan.cli.commands.containers.attended import SingleRequestRun

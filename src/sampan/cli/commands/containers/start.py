@@ -9,6 +9,7 @@ from sampan.lib.text.flags import Flag, Flags
 
 
 def _start_all(context: Context, names: list[str]) -> int:
+    """Start each container and print its name or the error; return 1 if any start fails."""
     failed: list[str] = []
     for name in names:
         try:
@@ -25,6 +26,7 @@ def _start_all(context: Context, names: list[str]) -> int:
 
 
 def _start_attached(context: Context, flags: Flags, name: str) -> int:
+    """Start a container with stdio attached, and return its exit status, or 0 on detach."""
     client = context.client
     inspected = client.get(container_path(name, "/json"))
     container = inspected["Id"]

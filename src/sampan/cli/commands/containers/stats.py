@@ -105,7 +105,7 @@ class Reading:
 
 
 def _make_cell(part: Any, placeholder: str = NOTHING) -> Any:
-    """Return a cell function that gives `part` of the latest sample, or else the placeholder."""
+    """Return a cell function that applies `extract` to the latest sample, if there is one."""
 
     def text(reading: Reading) -> str:
         return placeholder if reading.sample is None else str(part(reading.sample))
@@ -114,7 +114,7 @@ def _make_cell(part: Any, placeholder: str = NOTHING) -> Any:
 
 
 def make_listing(*, full: bool) -> Listing:
-    """Define the table of `stats`; `full` keeps the container ids uncut."""
+    """Define the table of `stats`; `no_trunc` shows full container IDs."""
     columns: dict[str, Any] = {
         "Container": ("CONTAINER", lambda reading: reading.asked),
         "Name": ("NAME", _make_cell(lambda sample: sample["name"].removeprefix("/"))),
@@ -154,7 +154,7 @@ def _list_container_ids(context: Context, *, stopped_too: bool) -> list[str]:
 
 
 def _print_once(context: Context, names: list[str], shown: Listing, format_text: str) -> int:
-    """Fetch one stats sample of each container and print them as a table."""
+    """Fetch one stats sample of each container and print a table. Raises the first failure."""
     started = _start_readers(context, names, stream=False)
     for _, thread in started:
         thread.join()
@@ -166,7 +166,7 @@ def _print_once(context: Context, names: list[str], shown: Listing, format_text:
 
 
 def _print_live(context: Context, names: list[str], shown: Listing, flags: Flags) -> int:
-    """Redraw the containers' stats until interrupted or all named ones have ended."""
+    """Redraw the containers' stats until interrupted or all named containers' streams close."""
     format_text = flags.text("format") or context.config.text("statsFormat")
     readings: dict[str, Reading] = {}
     deadline = time.monotonic() + FIRST_WAIT_S

@@ -83,6 +83,10 @@ def run_context_export(context: Context, _flags: Flags, arguments: list[str]) ->
 
 
 def run_context_import(context: Context, _flags: Flags, arguments: list[str]) -> None:
+    """Create a context from an exported archive, read from a file or from stdin for "-".
+
+    Raises Exit if the context exists or the archive is unreadable or invalid.
+    """
     name, path = arguments
     check_name(name)
     made = StoredContext(context.directory, name)

@@ -51,7 +51,7 @@ def _parse_endpoint(text: str) -> dict[str, str]:
 
 
 def _read_material(given: dict[str, str]) -> dict[str, bytes] | None:
-    """Read the named TLS files; return None if none is named."""
+    """Read the named TLS files; return None if none is named. Raises Exit if one is unreadable."""
     material = {}
     for key, name in zip(_TLS_KEYS, TLS_NAMES, strict=True):
         if path := given.get(key, ""):
@@ -88,6 +88,10 @@ def _copy(source: StoredContext, target: StoredContext) -> dict[str, bytes]:
 
 
 def run_context_create(context: Context, flags: Flags, names: list[str]) -> None:
+    """Create a context from --docker, or as a copy of --from or of the current context.
+
+    Raises Exit if the context exists.
+    """
     name = names[0]
     check_name(name)
     made = StoredContext(context.directory, name)

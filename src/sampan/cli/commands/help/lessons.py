@@ -49,7 +49,7 @@ LABELS: Mapping[str, Iterable[str]] = {
 
 
 def _format_label(name: str) -> str:
-    """Return a label with an example's value, and below it its meaning, values and default."""
+    """Format a label with an example value, followed by its description, values and default."""
     text = texts.TEXTS[name]
     known = KNOWN[PREFIX + name]
     values = ", ".join(filter(None, [*known.words, known.form]))

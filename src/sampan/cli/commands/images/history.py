@@ -1,4 +1,4 @@
-"""`history`: the steps that made an image."""
+"""`history`: the build steps of an image."""
 
 import time
 
@@ -31,7 +31,7 @@ def _format_created_by(step: dict[str, Any], *, full: bool) -> str:
 
 
 def make_listing(*, full: bool, human: bool) -> Listing:
-    """Define the `history` table. `full` disables truncation; `human` uses ages and units."""
+    """Define the `history` table. With `human`, it shows ages and sizes with units."""
     columns: dict[str, Any] = {
         "ID": ("IMAGE", lambda step: step["Id"] if full else shorten_id(step["Id"])),
         "CreatedAt": ("CREATED AT", _format_created_at),

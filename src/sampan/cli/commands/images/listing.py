@@ -53,7 +53,7 @@ def _format_optional_size(value: Any) -> str:
 
 
 def make_listing(*, full: bool, digests: bool = False) -> Listing:
-    """Define the `images` table. `full` disables ID truncation; `digests` adds a column."""
+    """Define the `images` table. `digests` adds the DIGEST column."""
     columns: dict[str, Any] = {
         "ID": ("IMAGE ID", lambda row: row["Id"] if full else shorten_id(row["Id"])),
         "Repository": ("REPOSITORY", lambda row: row["_name"][0]),

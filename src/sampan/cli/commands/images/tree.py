@@ -6,7 +6,7 @@
     ├─ linux/amd64     19d8e5f16335       3.14MB         1.15MB   U
     └─ linux/arm64     70f1c8ec7b30           0B             0B
 
-U: a container uses it. The columns, and the spaces at their ends, are Docker's.
+U: a container uses it. The columns and their trailing spaces match Docker's.
 """
 
 import sys
@@ -40,7 +40,7 @@ def check_flags(flags: Flags) -> None:
 
 
 def render(images: list[Item], environment: Mapping[str, str]) -> str:
-    """Return the whole output; for a terminal with colours and a legend."""
+    """Render the image tree, with colours and a legend if stdout is a terminal."""
     columns = get_size(1)[1] if sys.stdout.isatty() else 0
     blocks = sorted(
         map(_list_image_rows, images), key=lambda rows: (rows[0][0] == UNTAGGED, rows[0][0])
@@ -112,7 +112,7 @@ def _list_platform_rows(manifests: list[Item]) -> Iterator[Row]:
 
 
 def _is_used(manifest: Item) -> bool:
-    """Tell whether any container uses the manifest's image."""
+    """Return whether any container uses the manifest's image."""
     return bool((manifest.get("ImageData") or {}).get("Containers"))
 
 

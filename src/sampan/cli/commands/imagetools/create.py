@@ -80,6 +80,7 @@ def _locate(wishes: list[SourceArgument], tags: list[Reference]) -> list[Referen
 
 
 def run_buildx_imagetools_create(context: Context, flags: Flags, names: list[str]) -> None:
+    """Combine the sources into one index and push it to each tag, or print it with --dry-run."""
     tags = [parse_reference(tag).with_default_tag() for tag in flags.items("tag")]
     if not tags and not flags.on("dry-run"):
         raise Exit(1, "ERROR: can't push with no tags specified, please set --tag or --dry-run")

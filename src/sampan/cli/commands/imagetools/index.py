@@ -111,7 +111,7 @@ def _list_entries(sources: Sequence[IndexSource]) -> Iterator[tuple[str, tuple[E
 
 
 def _choose(entries: Sequence[Entry], wanted: Sequence[Platform]) -> list[Entry]:
-    """Return the entries for the wanted platforms, with their attestations."""
+    """Return the entries for the requested platforms, with their attestations."""
     if not wanted:
         return list(entries)
     fitting = {entry["digest"] for entry in entries if _is_for_platform(entry, wanted)}
@@ -122,7 +122,7 @@ def _choose(entries: Sequence[Entry], wanted: Sequence[Platform]) -> list[Entry]
 
 
 def _is_for_platform(entry: Entry, wanted: Sequence[Platform]) -> bool:
-    """Tell whether an index entry serves a wanted platform or names no platform."""
+    """Return whether an index entry serves a requested platform or names no platform."""
     offered = get_platform(entry)
     return offered is None or any(serves(offered, platform) for platform in wanted)
 

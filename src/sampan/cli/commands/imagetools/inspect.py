@@ -133,7 +133,7 @@ def _format_entry(reference: Reference, entry: Document, width: int) -> str:
 
 
 def _to_go_struct(value: object, key: str = "") -> object:
-    """Convert JSON objects to structs whose members also have their Go names."""
+    """Convert JSON objects to structs whose fields also have their Go names."""
     if isinstance(value, list):
         return [_to_go_struct(element) for element in value]
     if not isinstance(value, dict) or key in _MAPS:
@@ -215,12 +215,12 @@ class _Parts:
 
 
 def _is_about(entry: Document, digest: str) -> bool:
-    """Tell whether an index entry is an attestation of the manifest with this digest."""
+    """Return whether an index entry is an attestation of the manifest with this digest."""
     return bool(digest) and _get_annotations(entry).get(REFERENCE_DIGEST) == digest
 
 
 def _pick_platform(config: Document) -> Document:
-    """Return the os, architecture and variant members of an image config."""
+    """Return the os, architecture and variant fields of an image config."""
     return {name: config[name] for name in ("os", "architecture", "variant") if name in config}
 
 

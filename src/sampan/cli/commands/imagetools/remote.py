@@ -44,7 +44,7 @@ class RemoteImages:
         )
 
     async def source(self, reference: Reference, known: Entry) -> IndexSource:
-        """Fetch a source for an index; the user's fields in `known` override its descriptor's."""
+        """Fetch a source for an index; `overrides` replaces fields of its descriptor."""
         repository, blob = await self.find(reference)
         entry: Entry = {**msgspec.to_builtins(blob.descriptor), **known}
         if blob.descriptor.mediaType in MANIFESTS:
@@ -95,7 +95,7 @@ class RemoteImages:
 async def open_registries(
     context: Context, insecure: Sequence[Reference] = ()
 ) -> AsyncIterator[RemoteImages]:
-    """Open connections to registries: with TLS, except on loopback and to those of `insecure`."""
+    """Open a registry client that uses TLS, except for loopback and `insecure` registries."""
     domains = tuple({reference.domain for reference in insecure})
     proxies = read_proxies(context.environment)
     registries = Registries(RegistrySettings(insecure=domains, proxies=proxies))
@@ -106,7 +106,7 @@ async def open_registries(
 
 
 async def _copy(theirs: Repository, ours: BlobPusher, digest: Digest, mounts: str) -> None:
-    """Copy a manifest with all it refers to; try to mount blobs from the repository `mounts`."""
+    """Copy a manifest and its content unless it exists; try to mount blobs from `mount_from`."""
     if await ours.has_manifest(digest):
         return
     blob = await fetch_manifest(theirs, digest)

@@ -54,7 +54,7 @@ class UnknownPlatform(InvalidArgument):
 
 
 class ImageManifest(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """One image of a list. `Raw` is its manifest; one of the last two members has it decoded."""
+    """One image of a list. `Raw` is its manifest; one of the last two fields has it decoded."""
 
     Ref: str
     Descriptor: Descriptor
@@ -86,7 +86,7 @@ def make_image_manifest(
 
 
 def check_platform(platform: Platform) -> None:
-    """Raise UnknownPlatform for a system and architecture that Docker's client refuses."""
+    """Raise UnknownPlatform for an OS and architecture that the docker CLI rejects."""
     if platform.architecture not in _PROCESSORS.get(platform.os, "").split():
         raise UnknownPlatform(platform)
 
@@ -135,14 +135,14 @@ class ManifestLists:
         self._root = configuration / "manifests"
 
     def names(self, chosen: Reference) -> list[str]:
-        """Return the file names of the images in the list `chosen`; none if it is absent."""
+        """Return the file names of a list's images; empty if the list does not exist."""
         folder = self._get_folder(chosen)
         if not folder.is_dir():
             return []
         return sorted(path.name for path in folder.iterdir() if not path.name.startswith("."))
 
     def images(self, chosen: Reference) -> list[ImageManifest]:
-        """Return a list's images; none if there is no such list."""
+        """Return a list's images; empty if the list does not exist."""
         return [_read(self._get_folder(chosen) / name) for name in self.names(chosen)]
 
     def find(self, chosen: Reference, image: Reference) -> ImageManifest | None:
@@ -172,6 +172,7 @@ def _make_file_name(reference: Reference) -> str:
 
 
 def _read(path: Path) -> ImageManifest:
+    """Read a stored list entry. Raises InvalidArgument if it cannot be decoded."""
     try:
         return msgspec.json.decode(path.read_bytes(), type=ImageManifest)
     except msgspec.MsgspecError as error:

@@ -43,7 +43,7 @@ def _parse_name(text: str) -> Reference:
 
 
 def _open_lists(context: Context) -> ManifestLists:
-    """Open the store of local manifest lists, beside the client's config file."""
+    """Open the store of local manifest lists, in the directory of the client's config file."""
     return ManifestLists(Path(context.config.path).parent)
 
 
@@ -58,7 +58,10 @@ async def _find(remote: RemoteImages, reference: Reference) -> tuple[Repository,
 async def _describe(
     name: str, repository: Repository, blob: ManifestBlob, platform: Platform | None = None
 ) -> ImageManifest:
-    """Return an image's entry for a list, with `platform` or else that of its configuration."""
+    """Return an image's list entry, with `platform` or else the platform in its config.
+
+    Raises InvalidArgument if the blob is itself a manifest list.
+    """
     parsed = parse_manifest(blob.data, blob.descriptor.mediaType, skip_foreign=True)
     if isinstance(parsed, Index):
         raise InvalidArgument(f"{name} is a manifest list")
@@ -71,6 +74,10 @@ async def _describe(
 
 
 def run_manifest_create(context: Context, flags: Flags, names: list[str]) -> None:
+    """Fetch the images' manifests and store them in a local list.
+
+    Raises Exit if the list exists and --amend is not set.
+    """
     lists = _open_lists(context)
     chosen = _parse_name(names[0])
     if lists.names(chosen) and not flags.on("amend"):
@@ -154,7 +161,7 @@ def _show_image(context: Context, manifest: ImageManifest, *, verbose: bool) -> 
 def _show_list(
     context: Context, whole: bytes, images: Iterable[ImageManifest], *, verbose: bool
 ) -> None:
-    """Print a manifest list's bytes `whole`, or with `verbose` its images' details."""
+    """Print the encoded manifest list, or with `verbose` its images' details."""
     context.say(_format_json(msgspec.to_builtins(list(images))) if verbose else whole.decode())
 
 

@@ -8,7 +8,7 @@ from sampan.lib.text.flags import Flag, Flags
 
 
 def _contains(subnet: str, address: str) -> bool:
-    """Tell whether an address lies in the subnet, or a CIDR range overlaps it."""
+    """Return whether an address lies in the subnet, or a CIDR range overlaps it."""
     from ipaddress import ip_address, ip_interface, ip_network
 
     network = ip_network(subnet, strict=False)

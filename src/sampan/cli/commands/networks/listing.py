@@ -34,7 +34,7 @@ def format_created(moment: str) -> str:
 
 
 def make_listing(*, full: bool) -> Listing:
-    """Define the `network ls` table. `full` disables ID truncation."""
+    """Define the `network ls` table."""
     columns: dict[str, Any] = {
         "ID": ("NETWORK ID", lambda item: item["Id"] if full else shorten_id(item["Id"])),
         "Name": ("NAME", lambda item: item["Name"]),

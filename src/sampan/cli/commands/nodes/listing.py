@@ -20,14 +20,14 @@ def format_manager_status(node: dict[str, Any]) -> str:
 
 
 def _format_tls_status(node: dict[str, Any], root: str) -> str:
-    """Return "Ready" if the node trusts the CA `root`, "Needs Rotation" or "Unknown"."""
+    """Return "Ready" if the node trusts `trust_root`, "Needs Rotation" or "Unknown"."""
     if not root:
         return "Unknown"
     return "Ready" if node["Description"]["TLSInfo"].get("TrustRoot") == root else "Needs Rotation"
 
 
 def make_listing(self_id: str, root: str, *, marks: bool) -> Listing:
-    """Return the listing of nodes; `marks` adds the default table's star at this node's id."""
+    """Return the listing of nodes; `mark_self` adds a star after this node's ID."""
     columns: dict[str, Any] = {
         "ID": ("ID", lambda node: node["ID"]),
         "Self": ("", lambda node: node["ID"] == self_id),

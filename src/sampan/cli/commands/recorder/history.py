@@ -24,7 +24,7 @@ _BESIDE_CHART = 52  # columns
 
 
 def _draw(report: dict[str, Any], values: dict[int, float], top: float) -> str:
-    """Return a bar for each step, from 0 to `top`; a gap where nothing ran."""
+    """Return a bar for each step, from 0 to `scale`, and a space for a step without a value."""
     steps = range(report["Since"], report["Until"] + 1, report["Step"])
     return "".join(
         _BARS[min(7, int(values[at] / top * 8))] if at in values else " " for at in steps

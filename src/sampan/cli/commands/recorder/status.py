@@ -52,7 +52,7 @@ def paint(text: str, colour: str) -> str:
 
 
 def print_document(context: Context, flags: Flags, document: dict[str, Any]) -> bool:
-    """Print the document using --format. For the default format, only return False."""
+    """Print the document and return True, unless --format is the default: then return False."""
     text = flags.text("format")
     if text in {"", "table"}:
         return False
@@ -175,6 +175,7 @@ def _format_advice(advice: list[dict[str, str]]) -> str:
 
 
 def run_why(context: Context, flags: Flags, words: list[str]) -> None:
+    """Print the recorded history of a subject, with its diagnosis, last logs and advice."""
     times = read_times(flags)
     query = [("name", " ".join(words)), ("limit", "2000"), ("near", "1"), *times]
     story = ask_recorder(context, "GET", "history", query)

@@ -20,6 +20,7 @@ def _make_auth_key(server: str) -> str:
 
 
 def _read_password(flags: Flags) -> str:
+    """Return the password from stdin or --password, or "". Raises Exit for invalid flags."""
     if flags.on("password-stdin"):
         if flags.given("password"):
             raise Exit(1, "--password and --password-stdin are mutually exclusive")
@@ -30,7 +31,10 @@ def _read_password(flags: Flags) -> str:
 
 
 def _ask(flags: Flags, password: str) -> tuple[str, str]:
-    """Return user name and password, asking on the terminal for those that are missing."""
+    """Return the username and password, prompting for those that are missing.
+
+    Raises Exit without a terminal, or if the input is empty.
+    """
     user = flags.text("username")
     if user and password:
         return user, password
@@ -86,7 +90,7 @@ def _try_stored_login(context: Context, key: str) -> bool:
 
 
 def _authenticate(context: Context, auth: dict[str, str]) -> dict[str, str]:
-    """Have the engine check registry credentials, and return its answer."""
+    """Have the engine check registry credentials, and return its response."""
     answer = context.client.post("/auth", body=auth)
     return answer if isinstance(answer, dict) else {}
 

@@ -23,12 +23,12 @@ def _format_description(item: Item, *, full: bool) -> str:
 
 
 def _format_tick(item: Item, member: str) -> str:
-    """Return "[OK]" if the item's member is true, else ""."""
+    """Return "[OK]" if the item's field is true, else ""."""
     return "[OK]" if item.get(member) else ""
 
 
 def make_listing(*, full: bool) -> Listing:
-    """Define the `search` table. `full` disables truncation of descriptions."""
+    """Define the `search` table."""
     columns: dict[str, Any] = {
         "Name": ("NAME", lambda item: item["name"]),
         "Description": ("DESCRIPTION", lambda item: _format_description(item, full=full)),

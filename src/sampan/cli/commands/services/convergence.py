@@ -42,7 +42,7 @@ class Display:
             self._screen = Screen(out, get_size(out.fileno())[1] or 80)
 
     def row(self, name: str, text: str, *, step: int = 0, is_tick: bool = False) -> None:
-        """Show a row if it has changed; `step` draws a bar, and ticks appear only on a terminal."""
+        """Show a row if it has changed; `step` draws a bar, and `tty_only` needs a terminal."""
         if self._out is None or self._last.get(name) == text:
             return
         self._last[name] = text
@@ -89,7 +89,7 @@ def _show_tasks(display: Display, service: Document, tasks: list[Document]) -> b
 
 
 def _show_bar(display: Display, name: str, task: Document) -> None:
-    """Show a task's state as a progress row, or its error if it has ended."""
+    """Show a task's state as a progress row, or its error if it has terminated."""
     state = _get_state(task)
     error = task["Status"].get("Err")
     if error and (task.get("DesiredState") in ENDED or state in ENDED):
@@ -122,7 +122,7 @@ def _get_state(task: Document) -> str:
 
 
 def _is_wanted(task: Document) -> bool:
-    """Tell whether the task's desired state is neither shutdown nor remove."""
+    """Return whether the task's desired state is neither shutdown nor remove."""
     return task.get("DesiredState") not in {"shutdown", "remove"}
 
 
@@ -199,7 +199,7 @@ class _Watch:
         return False
 
     def _check_update(self, status: Document) -> None:
-        """Show or note a rollback's message. Raises Exit if the update or rollback is paused."""
+        """Show or save a rollback's message. Raises Exit if the update or rollback is paused."""
         state = status.get("State", "")
         message = status.get("Message", "")
         self.is_rolled_back = state.startswith("rollback")

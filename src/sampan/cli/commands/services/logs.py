@@ -58,7 +58,10 @@ def _parse_details(text: str) -> dict[str, str]:
 
 
 def _format_line(record: bytes, names: TaskPrefixes, flags: Flags) -> bytes:
-    """Return a record with its task's name in front, and time and details if requested."""
+    """Return a record prefixed with its task's name, and its time and details if requested.
+
+    Raises Exit if the record has no task ID.
+    """
     parts = record.split(b" ", 2 if flags.on("timestamps") else 1)
     details = _parse_details(parts[-2].decode("utf-8", "replace"))
     if f"{LABEL}.task.id" not in details:

@@ -92,7 +92,7 @@ def _format_ports(task: Task) -> str:
 
 
 def make_listing(names: dict[str, str], nodes: dict[str, str], *, full: bool) -> Listing:
-    """Define the table of tasks; `names` and `nodes` give those cells by task id."""
+    """Define the table of tasks; `names` and `nodes` map task IDs to those cells."""
     columns: dict[str, Any] = {
         "ID": ("ID", lambda task: task["ID"] if full else task["ID"][:SHORT_ID]),
         "Name": ("NAME", lambda task: names[task["ID"]]),
@@ -182,7 +182,10 @@ def _print_scaling(context: Context, services: list[dict[str, Any]]) -> None:
 
 
 def _find_service_id(name: str, services: list[dict[str, Any]]) -> str:
-    """Return the id of the service with this id, name or id prefix, or "". Raises Exit."""
+    """Return the id of the service with this id, name or id prefix, or "".
+
+    Raises Exit if the prefix is ambiguous.
+    """
     for service in services:
         if service["ID"] == name:
             return name

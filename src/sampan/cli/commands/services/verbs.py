@@ -31,7 +31,7 @@ def get_service(context: Context, name: str) -> Document:
 def post_spec(
     context: Context, target: str, spec: Document, headers: dict[str, str], *query: tuple[str, str]
 ) -> Document:
-    """Post a service's spec, print the answer's warnings, and return the answer."""
+    """Post a service's spec, print the response's warnings, and return the response body."""
     headers = JSON_HEADERS | headers
     body = encode_body(spec)
     response = context.client.call("POST", target, query=query, headers=headers, body=body)
@@ -60,6 +60,7 @@ def wait_for(context: Context, flags: Flags, service_id: str, *, is_update: bool
 
 
 def run_service_create(context: Context, flags: Flags, words: list[str]) -> None:
+    """Create a service, print its ID, and wait for convergence unless --detach is set."""
     from sampan.cli.serviceflags.creation import make_service_spec
     from sampan.cli.serviceflags.references import make_auth_headers, pin_image
 
@@ -73,6 +74,10 @@ def run_service_create(context: Context, flags: Flags, words: list[str]) -> None
 
 
 def run_service_update(context: Context, flags: Flags, words: list[str]) -> None:
+    """Update or roll back a service, and wait for convergence unless --detach is set.
+
+    While waiting, raises Exit if the update is paused or rolled back.
+    """
     if flags.on("rollback"):
         given = {flag.name for flag in UPDATE_FLAGS if flags.given(flag.name)}
         if given - {"rollback", "detach", "quiet"}:
@@ -130,7 +135,9 @@ def run_service_scale(context: Context, flags: Flags, words: list[str]) -> int:
 
 
 def _scale_one(context: Context, name: str, count: int) -> str:
-    """Set a service's number of replicas or completions, and return its id."""
+    """Set a service's number of replicas or completions, print it, and return the service's ID.
+    Raises SampanError for a global service.
+    """
     service = get_service(context, name)
     mode = service["Spec"]["Mode"]
     if mode.get("Replicated") is not None:

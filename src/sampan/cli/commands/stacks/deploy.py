@@ -78,7 +78,7 @@ def run_stack_deploy(context: Context, flags: Flags, words: list[str]) -> int:
 
 
 def _prune(context: Context, project: Project) -> None:
-    """Remove the stack's services that its Compose files no longer name."""
+    """Remove the stack's services that its Compose files no longer define."""
     for service in list_unwanted_services(context.client, project):
         context.say(f"Removing service {service['Spec']['Name']}")
         context.client.delete(service_path(service["ID"]))
@@ -92,7 +92,7 @@ def _make_networks(context: Context, project: Project) -> None:
 
 
 def _make_files(context: Context, project: Project, kind: str) -> None:
-    """Create or update the stack's secrets or configs, as `kind` says."""
+    """Create or update the stack's secrets or configs; `kind` is "secret" or "config"."""
     for body, existing in pair_files(context.client, project, kind):
         if existing is None:
             context.say(f"Creating {kind} {body['Name']}")

@@ -19,6 +19,10 @@ NAME = "stack"  # placeholder: a stack file does not define a project name
 
 
 def make_load_options(context: Context, flags: Flags, name: str) -> LoadOptions:
+    """Build the load options for --compose-file, reading stdin for "-".
+
+    Raises Exit if no file is given.
+    """
     files = flags.items("compose-file")
     if not files:
         raise Exit(1, "Please specify a Compose file (with --compose-file)")
@@ -32,7 +36,10 @@ def make_load_options(context: Context, flags: Flags, name: str) -> LoadOptions:
 
 
 def load_stack(context: Context, flags: Flags, name: str, *, normalise: bool = True) -> Project:
-    """Load a stack's files. Raises Exit, or ComposeError for keys that a swarm doesn't support."""
+    """Load a stack's files, and print their warnings.
+
+    Raises Exit if no file is given, and ComposeError for keys that a swarm doesn't support.
+    """
     options = make_load_options(context, flags, name)
     loaded = load_tree(replace(options, normalise=False))
     if (unsupported := find_unsupported_key(loaded.tree)) is not None:

@@ -19,6 +19,10 @@ ENDED = frozenset({"complete", "shutdown", "failed", "rejected", "remove", "orph
 
 
 def run_stack_rm(context: Context, flags: Flags, names: list[str]) -> int:
+    """Remove each stack's objects, and return 1 if any removal fails.
+
+    With --detach=false, waits for the stack's tasks to terminate.
+    """
     status = 0
     for name in names:
         objects = {kind: list_stack_objects(context.client, kind, name) for kind in KINDS}
@@ -57,7 +61,7 @@ def _remove(context: Context, kind: str, item: dict[str, Any]) -> bool:
 
 
 def _wait_for_tasks(context: Context, name: str) -> None:
-    """Poll until all tasks of the named stack have ended."""
+    """Poll until all tasks of the named stack have terminated; there is no timeout."""
     query = encode_filters({"label": [f"{NAMESPACE}={name}"]})
     while any(
         task["Status"].get("State") not in ENDED for task in context.client.get("/tasks", query)

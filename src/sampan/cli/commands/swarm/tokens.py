@@ -35,7 +35,7 @@ def format_unlock_notice(key: str) -> str:
 
 
 def update_swarm(client: Client, swarm: dict[str, Any], rotated: str = "") -> None:
-    """Submit the swarm's spec, and rotate the token or key `rotated` (one of ROTATED), if any."""
+    """Submit the swarm's spec; `rotate` optionally names one of `ROTATABLE_KEYS` to rotate."""
     query = [(f"rotate{name}", str(name == rotated).lower()) for name in ROTATED]
     query.append(("version", str(swarm["Version"]["Index"])))
     client.post("/swarm/update", query, swarm["Spec"])

@@ -38,7 +38,7 @@ def _read_content(path: str) -> bytes:
 
 
 def format_file(item: dict[str, Any], kind: str) -> str:
-    """Format a secret or config, as `kind` says, for `inspect --pretty`."""
+    """Format a secret or config for `inspect --pretty`."""
     spec = item["Spec"]
     is_secret = kind == "secret"  # Docker aligns secrets with spaces
     gap = " " * 14 if is_secret else "\t\t\t"
@@ -58,7 +58,7 @@ def format_file(item: dict[str, Any], kind: str) -> str:
 
 
 class SwarmFileVerbs:
-    """The subcommands of `secret` or `config`, as selected by `name`."""
+    """The subcommands of `secret` or `config`, as selected by `kind`."""
 
     def __init__(self, name: str) -> None:
         self.name = name
@@ -129,7 +129,7 @@ class SwarmFileVerbs:
         self._change(context, flags, words[0], "new", {"Data": data})
 
     def rollback(self, context: Context, flags: Flags, words: list[str]) -> None:
-        """Return a secret or config to its previous content."""
+        """Restore the previous content of a secret or config."""
         self._change(context, flags, words[0], "previous", {})
 
     def _change(

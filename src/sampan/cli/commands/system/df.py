@@ -144,7 +144,7 @@ def _format_verbose_text(usage: Usage) -> str:
 
 
 def _render_verbose(usage: Usage, text: str) -> str:
-    """Render the detailed disk usage in the `--format` given as `text`."""
+    """Render the detailed disk usage with a `--format` template, or as JSON."""
     from sampan.lib.gotemplate.values import TemplateRow
 
     listings = _make_verbose_listings(full_ids=True)

@@ -69,6 +69,7 @@ def run_password(context: Context, _flags: Flags, users: list[str]) -> None:
 
 
 def _read_password() -> str:
+    """Read a password from stdin, or prompt twice on a terminal. Raises Exit on a mismatch."""
     if not sys.stdin.isatty():
         try:
             return decode_text(sys.stdin.buffer.read()).removesuffix("\n").removesuffix("\r")

@@ -43,7 +43,7 @@ def _describe_client(context: Context, server: dict[str, Any] | None) -> dict[st
 
 
 def _format_build_time(moment: str) -> str:
-    """Format a time like "Wed Nov 22 08:27:20 2026"; other text stays as it is."""
+    """Format a time like "Wed Nov 22 08:27:20 2026"; other text is returned unchanged."""
     from datetime import UTC, datetime
 
     from sampan.lib.go import gotime

@@ -27,9 +27,10 @@ def _make_query(flags: Flags, **values: str) -> list[tuple[str, str]]:
 
 
 def _copy(context: Context, volume: str, verb: str, query: list[tuple[str, str]]) -> int:
-    """Run the volume operation `verb` on the engine, and print the result's name and warnings.
+    """Run a volume operation on the engine, and print the result's name and warnings.
 
-    Shows a progress bar on a terminal. Raises Exit if the operation fails or the stream ends early.
+    Shows a progress bar on a terminal. Raises Exit if the operation fails or the stream is
+    truncated.
     """
     response = context.client.post_raw(f"/volumes/{quote(volume)}/{verb}", query)
     result: dict[str, Any] = {}
@@ -69,6 +70,7 @@ def run_snapshot(context: Context, flags: Flags, words: list[str]) -> int:
 
 
 def run_rollback(context: Context, _flags: Flags, words: list[str]) -> int:
+    """Restore a volume's data from the named snapshot, or from its latest snapshot."""
     return _copy(context, words[0], "rollback", [("snapshot", name) for name in words[1:]])
 
 

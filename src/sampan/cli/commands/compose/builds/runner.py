@@ -59,7 +59,7 @@ def _list_kept_labels(
 ) -> list[str]:
     """Return the flag that keeps the version label of an image that Docker Compose has built.
 
-    With our own version, an unchanged build would get a new image id and recreate the containers.
+    With Sampan's version, an unchanged build would get a new image id and recreate the containers.
     """
     image = context.api.find_image(name_image(project, service)) or {}
     labels = (image.get("Config") or {}).get("Labels") or {}
@@ -175,10 +175,10 @@ def list_build_flags(project: Project, service: ComposeService, inline: str) -> 
 def choose_platform(
     project: Project, service: ComposeService, build: BuildSection, *, to_run: bool
 ) -> str:
-    """Return the value of `--platform`, or "" for this machine's own. Raises Exit.
+    """Return the value of `--platform`, or "" for the native platform.
 
     It is the service's platform, else the user's default. Unless `to_run`, it lists all of the
-    build's platforms.
+    build's platforms. Raises Exit if `build.platforms` excludes the default.
     """
     wanted = service.platform
     known = build.platforms
