@@ -149,7 +149,7 @@ def _make_nil(key: str) -> object:
 
 
 def to_go_value(value: object, key: str = "", parent: str = "") -> object:
-    """Convert decoded JSON to Go's types for a template; it is the member `key` of `parent`."""
+    """Convert decoded JSON to Go's types for a template. `value` is the field `key` of `parent`."""
     if value is None:
         return _make_nil(key)
     if isinstance(value, list):

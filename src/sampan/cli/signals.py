@@ -64,7 +64,10 @@ def forward_to(client: Client, container: str) -> None:
 
 
 def _resize(client: Client, path: str, *, more: int = 0) -> bool:
-    """Send our terminal's size, plus `more`, to the path; return false if the request fails."""
+    """Post the local terminal's size, with `extra` added to rows and columns, to `path`.
+
+    Returns False if the request fails. If the size is unknown, sends nothing and returns True.
+    """
     from sampan.cli.terminal import get_size
 
     rows, columns = get_size(1)

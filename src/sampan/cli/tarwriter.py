@@ -13,7 +13,7 @@ END = bytes(2 * BLOCK)
 
 
 class Packer:
-    """A writer of files as tar members. Hard links within one stream stay links.
+    """A writer of files as tar members. Hard links within one stream are preserved.
 
     `owner` overrides the files' owners.
     """
@@ -36,7 +36,7 @@ class Packer:
             link = self._seen.setdefault(identity, name)
             link = "" if link == name else link
             kind = TarKind.HARD_LINK if link else kind
-        # fractions of seconds would need an extra record each
+        # Fractional timestamps would need a PAX record for each file.
         entry = make_entry(name, file_stat, kind, link=link, owner=self._owner, in_seconds=True)
         yield encode_header(entry)
         if kind is TarKind.REGULAR:

@@ -165,7 +165,7 @@ def _list_words(group: str) -> list[str]:
 
 
 def complain(group: str, word: str) -> int:
-    """Report the unknown `word` after `group` ("" for the program); return the exit status."""
+    """Print an error for the unknown command `word` in `group` ("" for top level); return 1."""
     words = f"{group} {word}".lstrip()
     if reason := NOT_BUILT.get(words) or NOT_BUILT.get(group):
         sys.stderr.write(f"{PROGRAM} {words}: {reason}\n")

@@ -1,6 +1,6 @@
 """Setup of authentication and authorization, needed before the first registry request.
 
-The pages and the HTTP API (extras.py), which are loaded a moment later, use the same parts.
+The pages and the HTTP API (extras.py), which are loaded later, use the same components.
 """
 
 from sampan.hub.accounts.logins import Authenticator
@@ -16,11 +16,11 @@ from sampan.hub.db.engine import HubDatabase
 from sampan.hub.login_setup import LogIns
 from sampan.lib.concurrency.workers import Workers
 
-DOORS = 8  # threads for logins and sign-ups, of which few hash at once (passwords.py)
+DOORS = 8  # also for sign-ups; passwords.py limits concurrent hashing
 
 
 class Guard:
-    """The parts for authentication. `workers` are its own threads: passwords are slow by design."""
+    """The authentication components. `workers` is a separate thread pool, as hashing is slow."""
 
     def __init__(self, config: HubConfig, database: HubDatabase) -> None:
         """Load the keys and login settings, and store the default visibility if configured.

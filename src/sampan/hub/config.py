@@ -75,15 +75,15 @@ class HubConfig(Struct, frozen=True, kw_only=True):
     s3_endpoint: str = ""
     s3_region: str = ""
     shared: bool = False  # other hubs use the same database and bucket
-    s3_redirect: bool = False  # clients fetch blobs from the bucket, by signed addresses
+    s3_redirect: bool = False  # clients fetch blobs from the bucket, by presigned URLs
     accounts: bool = True  # if False, every client has full access
-    sign_up: str = OPEN  # who gets an account: see accounts/signup.py
-    logins: str = ""  # mail server, OIDC, LDAP: a TOML file; ROOT/logins.toml, if it is there
-    sign_ups_per_hour: int = 10  # from one address; 0: any number
+    sign_up: str = OPEN  # sign-up policy: see accounts/signup.py
+    logins: str = ""  # mail server, OIDC, LDAP: a TOML file; ROOT/logins.toml, if it exists
+    sign_ups_per_hour: int = 10  # per client address; 0: unlimited
     account_quota: int = 0  # bytes that an account may keep; 0: unlimited
     organisation_quota: int = 0  # the same for organisations
     private_repositories_per_account: int | None = None  # also per organisation; None: unlimited
-    private_by_default: bool = False  # repositories that a push creates, whatever owners chose
+    private_by_default: bool = False  # for pushed repositories; overrides the owner's setting
     public_by_default: bool = False  # see accounts/ownership.py
     gc_interval_s: int = HOUR_S  # 0: no automatic collection
     lease_s: int = DAY_S  # how long a push may rely on unreferenced content
@@ -100,7 +100,7 @@ class HubConfig(Struct, frozen=True, kw_only=True):
     build_limit_s: int = 2 * HOUR_S
     mirrors: tuple[str, ...] = ()  # NAME or NAME=URL of registries that are pulled through
     mirror_credentials: str = ""  # a file as `docker login` writes it
-    mirror_quota: int = 20 << 30  # bytes; 0: as much as the disk holds
+    mirror_quota: int = 20 << 30  # bytes; 0: unlimited
     mirror_age_s: int = 600  # how long a cached tag is served without revalidation
     known_faults: str = ""  # directory or archive of OSV vulnerability reports
     log_level: str = "info"
@@ -113,7 +113,7 @@ class HubConfig(Struct, frozen=True, kw_only=True):
 
     @property
     def url(self) -> str:
-        """The public URL without a slash at its end."""
+        """The public URL without a trailing slash."""
         scheme = "https" if self.tls_cert else "http"
         return (self.public_url or f"{scheme}://{self.listen}").rstrip("/")
 

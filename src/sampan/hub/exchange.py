@@ -167,7 +167,9 @@ class HubRequest:
         )
 
     def own(self, connection: Connection) -> Organisation:
-        """Return the organisation in the path if the caller owns it; raise like `enter`."""
+        """Return the organisation in the path if the caller owns it; raises like
+        `require_membership`.
+        """
         return self.enter(connection, as_owner=True)[0]
 
     def govern(self, connection: Connection, variable: str) -> str:
@@ -236,5 +238,5 @@ def find_status(error: SampanError) -> tuple[int, str]:
 
 
 def describe_error(error: SampanError) -> str:
-    """Return the error's message with its hint in brackets."""
+    """Return the error's message with its hint in parentheses."""
     return f"{error.message} ({error.hint})" if error.hint else error.message

@@ -30,7 +30,7 @@ API_VERSION = "2.0"
 
 
 class HubExtras:
-    """The parts of a hub besides the registry. Its methods belong to the event loop."""
+    """The parts of a hub besides the registry. Call its methods on the event loop."""
 
     def __init__(
         self,

@@ -19,7 +19,7 @@ from sampan.hub.v2.repositories import get_dialect_insert
 hub_keys = Table(
     "hub_keys",
     metadata,
-    Column("name", String(64), primary_key=True),  # of the file in the root
+    Column("name", String(64), primary_key=True),  # the key's file name in the root
     Column("fingerprint", String(64), nullable=False),
 )
 

@@ -64,7 +64,7 @@ class LogIns:
         return CompanyPages(renewer.provider, renewer.rules, self.sealer).routes()
 
     def _make_renewer(self, oidc: Oidc) -> "Renewer":
-        """Build the part that checks by OIDC refresh tokens who is still with the company."""
+        """Build the component that revalidates users with their OIDC refresh tokens."""
         from sampan.hub.company.oidc import OidcProvider
         from sampan.hub.company.oidc_refresh import Renewer
 
@@ -78,7 +78,7 @@ class LogIns:
             tasks.create_task(self._outbox.run())
 
     def start_jobs(self, tasks: TaskGroup) -> None:
-        """Start checking at intervals for people who have left the company."""
+        """Start the periodic checks for users who were removed from the identity provider."""
         workers = Workers(1)
         complaint = "people not checked"
         if oidc := self._settings.oidc:
@@ -94,7 +94,7 @@ class LogIns:
                 tasks.create_task(repeat(rest, every_s=HOUR_S, complaint=complaint))
 
     async def check_unseen(self, workers: Workers, oidc: Oidc) -> None:
-        """Ask the OpenID provider about absent people, and suspend those unseen for too long."""
+        """Revalidate inactive users with the OpenID provider, and suspend those overdue."""
         await self._make_renewer(oidc).ask_again()
         await self._let_rest(workers, OIDC, oidc.again_days)
 

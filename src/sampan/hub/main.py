@@ -38,14 +38,14 @@ EXIT_USAGE = 125
 EXIT_FAILURE = 1
 SHUTDOWN_S = 5.0
 BACKLOG = 512
-READ_BUFFER_BYTES = 128 << 10  # a connection gathers twice as much for the next write of an upload
+READ_BUFFER_BYTES = 128 << 10  # a connection buffers twice as much per upload write
 TLS_BUFFER_BYTES = 64 << 10
 KEEP_ALIVE_S = 300.0  # between two requests; less than the limit for stalled clients
-RESOLVERS = 160  # threads: a name lookup that hangs mustn't delay other webhooks and sources
+RESOLVERS = 160  # a name lookup that hangs mustn't delay other webhooks and sources
 
 
 def entry(words: list[str]) -> int:
-    """Run the hub until a signal ends it. Returns the exit status."""
+    """Run the hub until a signal stops it. Returns the exit status."""
     try:
         config = load(words)
         logs.configure(config.log_level)

@@ -49,7 +49,7 @@ async def allow_everybody(_request: web.Request) -> bool:
 
 
 class HubMetrics(Collaborator):
-    """Counts requests, and serves /healthz and /metrics. Belongs to the event loop."""
+    """Counts requests, and serves /healthz and /metrics. Use it on the event loop."""
 
     database: HubDatabase
     root: Path
@@ -90,7 +90,7 @@ class HubMetrics(Collaborator):
         return web.Response(text="ok\n")
 
     async def _show(self, request: web.Request) -> web.Response:
-        """Answer with the metrics for Prometheus, or with 401 if the caller isn't allowed."""
+        """Respond with the metrics for Prometheus, or with 401 if the caller isn't allowed."""
         try:
             allowed = await self.may_look(request)
         except SampanError:
@@ -106,7 +106,7 @@ class HubMetrics(Collaborator):
         return web.Response(text=text, content_type="text/plain", charset="utf-8")
 
     def _format_lines(self, figures: dict[str, float]) -> Iterator[str]:
-        """Yield the figures and the request counters in Prometheus's text format."""
+        """Yield the values and the request counters in Prometheus's text format."""
         for name, (kind, title) in _HELP.items():
             yield f"# HELP {name} {title}\n# TYPE {name} {kind}\n"
             if name == "sampan_hub_requests_total":

@@ -4,7 +4,7 @@
     proxy cuts it off        GET /explore --------`--> the same handler, which sees /explore
     docker                   GET /v2/...               always at the host's root
 
-Pages write their links without the path; `put_below` adds it when a page is done.
+Pages write their links without the path; `put_below` adds it after rendering.
 """
 
 import asyncio
@@ -67,7 +67,8 @@ class Elsewhere(AbstractResource):
 
 
 class Later(Elsewhere):
-    """Routes that are added while the hub already answers; requests wait until `open` is called."""
+    """Routes that are added while the hub is already serving; requests wait until `open` is called.
+    """
 
     def __init__(self) -> None:
         self.routes = web.UrlDispatcher()

@@ -2,7 +2,7 @@
 
 The kernel counts the bytes of each TCP connection, so no handler has to report progress, and a
 client that is merely slow is never disconnected. Neither is a client that waits for the hub: its
-request has arrived completely and it has taken all of the answer so far.
+request has arrived completely and it has received all of the response so far.
 """
 
 import asyncio
@@ -49,7 +49,7 @@ async def _disconnect_stalled(server: web.Server, seen: dict[object, tuple[int, 
             continue
         request = connection._current_request  # noqa: SLF001 - aiohttp has no public name for it
         peer = transport.get_extra_info("socket")
-        with suppress(OSError):  # the client has just left
+        with suppress(OSError):  # the client has just disconnected
             if request is not None and request.content.is_eof() and not count_unsent(transport):
                 continue
             counts = peer.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _TCP_INFO.size)

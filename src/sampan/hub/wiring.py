@@ -2,7 +2,7 @@
 
     Hub(config) -> database (migrated) -> storage -> registry -> web.Application
                                                   |-> background: gc, pull counts
-                                                  `-> complete(): all the rest (extras.py)
+                                                  `-> load_extras(): the rest (extras.py)
 
 `Hub` is an async context manager: on entering the registry is ready to serve, on leaving the
 background work has ended and counts are written. It doesn't listen: main.py does.
@@ -59,7 +59,7 @@ RELIEF_S = 60.0
 
 
 def _make_mirror(config: HubConfig, database: HubDatabase, workers: Workers) -> "Mirror":
-    from sampan.hub.mirror.serving import Mirror  # few hubs are one
+    from sampan.hub.mirror.serving import Mirror  # few hubs are mirrors
 
     return Mirror(
         config.upstreams,
@@ -75,7 +75,7 @@ class Hub:
     """A hub instance.
 
     `application` serves the registry once the context is entered. Other requests wait until
-    `complete` returns.
+    `load_extras` returns.
     """
 
     _parts: RegistryParts
@@ -93,7 +93,7 @@ class Hub:
         if config.path:
             middlewares.append(path_prefix.make_middleware(config.path))
         self.application = web.Application(middlewares=[*middlewares, proxies.note_address])
-        self.extras: HubExtras | None = None  # of a hub with accounts, once it is complete
+        self.extras: HubExtras | None = None  # set by `load_extras` if the hub has accounts
 
     async def __aenter__(self) -> Self:
         async with AsyncExitStack() as undo:
@@ -167,7 +167,7 @@ class Hub:
 
     def _make_rest(self, guard: Guard) -> "HubExtras":
         """Build the parts besides the registry: pages, HTTP API, webhooks, builds and scans."""
-        from sampan.hub.extras import HubExtras  # half of the modules, as that says
+        from sampan.hub.extras import HubExtras  # half of the hub's modules
 
         async def collect() -> str:
             counts = await self._parts.workers.run(self._tidy)

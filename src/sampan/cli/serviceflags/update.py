@@ -21,7 +21,7 @@ from sampan.client.api import Client
 from sampan.client.exchange import quote
 from sampan.lib.text.flags import Flags
 
-# flag's stem -> member of the container
+# Flag name without -add or -rm -> field of the container spec.
 _LISTS = {"group": "Groups", "device": "Devices"}
 _DNS = {"dns": "Nameservers", "dns-search": "Search", "dns-option": "Options"}
 
@@ -138,7 +138,7 @@ def _change_by_name(
 
 
 def _change_files(client: Client, container: Document, flags: Flags) -> None:
-    """Add and remove the container spec's secrets and configs as the flags say."""
+    """Apply the `-add` and `-rm` flags of secrets and configs, resolving added names to IDs."""
     for kind, key in (("secret", "Secrets"), ("config", "Configs")):
         added = flags.objects(f"{kind}-add")
         removed = flags.items(f"{kind}-rm")
@@ -162,7 +162,11 @@ def _get_target(reference: Document) -> object:
 
 
 def _change_task(client: Client, task: Document, flags: Flags) -> None:
-    """Apply the constraint, preference, generic resource and network flags to a task."""
+    """Apply the constraint, preference, generic resource and network flags to a task.
+
+    Raises Exit if a generic resource to remove does not exist, or an added network is already
+    attached.
+    """
     if _is_changed(flags, "constraint"):
         _change_list(ensure_member(task, "Placement"), "Constraints", flags, "constraint")
     if _is_changed(flags, "placement-pref"):
@@ -191,7 +195,10 @@ def _get_kind(resource: Document) -> object:
 
 
 def _change_networks(client: Client, task: Document, flags: Flags) -> None:
-    """Remove and add the task's networks, looking up the ids of the flags' names."""
+    """Apply `--network-rm` and `--network-add`, resolving names to IDs through the engine.
+
+    Raises Exit if an added network is already attached.
+    """
 
     def identify(name: str) -> str:
         return str(client.get(f"/networks/{quote(name)}")["Id"])
@@ -212,7 +219,7 @@ def _change_networks(client: Client, task: Document, flags: Flags) -> None:
 
 
 def _change_ports(spec: Document, flags: Flags) -> None:
-    """Apply `--publish-add` and `--publish-rm` to the service's spec."""
+    """Apply `--publish-add` and `--publish-rm` to the service's ports and port labels."""
     added: list[Document] = []
     for ports in flags.objects("publish-add"):
         assert isinstance(ports, list)

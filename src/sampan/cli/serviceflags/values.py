@@ -105,6 +105,7 @@ def _check_note(port: Document) -> None:
 
 
 def parse_service_network(text: str) -> Document:
+    """Parse a `--network` value. Raises InvalidArgument if the name is empty."""
     from sampan.cli.runflags.networks import parse_network
 
     network = parse_network(text)
@@ -167,7 +168,7 @@ def parse_preference(text: str) -> Document:
 
 
 def parse_command(text: str) -> list[str]:
-    """Split a command into words. A backslash escapes any character outside single quotes."""
+    """Split a command into arguments. A backslash escapes any character outside single quotes."""
     words = []
     word: str | None = None
     quote = ""
@@ -200,6 +201,10 @@ def check_removed_port(text: str) -> str:
 
 
 def parse_generic_resource(text: str) -> Document:
+    """Parse `KIND=COUNT`.
+
+    Raises ValueError if malformed, InvalidArgument if COUNT is no integer.
+    """
     kind, equals, value = text.partition("=")
     if not equals or not kind:
         raise ValueError(
@@ -215,7 +220,7 @@ def parse_generic_resource(text: str) -> Document:
 
 
 def parse_host(text: str) -> str:
-    """Convert NAME:ADDRESS to "ADDRESS NAME", as hosts files have it."""
+    """Convert NAME:ADDRESS to "ADDRESS NAME", the format of a hosts file."""
     from sampan.cli.runflags.checks import parse_extra_host
 
     name, _, address = parse_extra_host(text).partition(":")

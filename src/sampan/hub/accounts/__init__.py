@@ -1,1 +1,1 @@
-"""Accounts, organisations, teams, credentials, sessions, and the permissions that follow."""
+"""Accounts, organisations, teams, credentials, sessions, and permissions."""

@@ -3,7 +3,7 @@
 The value is shown only at creation; the database stores its hash. A token grants no access if it is
 expired or disabled, or if its account is disabled.
 
-A token can create or enable only tokens within its own scope and expiry (`ceiling`), so a leaked
+A token can create or enable only tokens within its own scope and expiry (`parent_id`), so a leaked
 token cannot be used to extend access. For the same reason, revoking or disabling a token also
 affects the tokens it created. These must be re-enabled individually.
 """
@@ -67,9 +67,9 @@ def create(
     ceiling: str = "",
     repositories: Sequence[str] = (),
 ) -> tuple[AccessToken, str]:
-    """Create a token and return it with its value, which can't be read again later.
+    """Create a token, write an audit entry, and return the token with its unhashed value.
 
-    `ceiling` is the id of the token that makes the request ("" for a password or a session): the
+    `parent_id` is the ID of the token that makes the request ("" for a password or a session): the
     new token gets at most its scope, and by default its expiry. `repositories` limits the token to
     these paths, which may contain *. Raises BadName, ScopeExceeded, TokenNotFound.
     """
@@ -154,7 +154,8 @@ def edit(
 ) -> AccessToken:
     """Rename, enable or disable a token. Disabling also disables the tokens it created.
 
-    `ceiling` is as in `create`. Raises TokenNotFound, BadName, ScopeExceeded.
+    Writes an audit entry. `parent_id` is as in `create`. Raises TokenNotFound, BadName,
+    ScopeExceeded.
     """
     token = get(connection, account_id, token_id)
     if ceiling and is_active and not token.is_active:
@@ -188,7 +189,7 @@ def _select_made_by(token_id: str) -> Select[tuple[str]]:
 
 
 def remove(connection: Connection, account_id: int, token_id: str) -> None:
-    """Delete a token, and with it all tokens that it made. Raises TokenNotFound."""
+    """Delete a token and the tokens it created, with an audit entry. Raises TokenNotFound."""
     _note(connection, "token.delete", account_id, get(connection, account_id, token_id).label)
     connection.execute(delete(access_tokens).filter_by(id=token_id))
 
@@ -199,7 +200,7 @@ def find(connection: Connection, value: str) -> AccessToken | None:
 
 
 def find_valid(connection: Connection, value: str, token_id: str) -> AccessToken | None:
-    """Find the token with this value, or else id, unless it is expired or disabled."""
+    """Find a token by `value`, or by ID if `value` is empty. None if it is expired or disabled."""
     token = find(connection, value) if value else _find(connection, access_tokens.c.id == token_id)
     return token if token and token.is_active and not token.expired(time.time_ns()) else None
 

@@ -148,7 +148,10 @@ def _add_organisation(connection: Connection, link: OneTimeLink) -> Invited:
 
 
 def withdraw(connection: Connection, invitation_id: str, organisation: Organisation | None) -> None:
-    """Delete an invitation to this organisation (None: to the hub). Raises InvitationNotFound."""
+    """Delete an invitation to this organisation (None: to the hub), and write an audit entry.
+
+    Raises InvitationNotFound.
+    """
     invitation = get(connection, invitation_id)
     if invitation.link.organisation_id != (organisation.id if organisation else None):
         raise InvitationNotFound

@@ -1,7 +1,7 @@
 """Restriction of access tokens to specific repositories. No I/O.
 
     yard/app    repo:read      this repository
-    yard/*      repo:write     all of the organisation, also new ones
+    yard/*      repo:write     all repositories of the organisation, including new ones
 
 Elsewhere such a token can only read public repositories. It cannot change settings, delete anything
 or manage other tokens.
@@ -73,5 +73,5 @@ def make_like_pattern(path: str) -> str:
 
 
 def _is_match(pattern: str, path: str) -> bool:
-    """Tell whether a repository's path matches a pattern with `*` wildcards."""
+    """Return whether a repository's path matches a pattern with `*` wildcards."""
     return bool(re.fullmatch(".*".join(map(re.escape, pattern.split("*"))), path))

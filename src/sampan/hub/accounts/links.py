@@ -130,7 +130,7 @@ def is_confirmed(connection: Connection, account: Account) -> bool:
 
 
 def set_new_password(connection: Connection, secret: str, password_hash: str) -> Account:
-    """Use up a password link, set the password, and return the account. Raises LinkExpired."""
+    """Consume a password link, set the password, and return the account. Raises LinkExpired."""
     account = find_account(connection, PASSWORD, secret)
     remove(connection, PASSWORD, secret)
     set_password(connection, account.id, password_hash)

@@ -3,8 +3,9 @@
 A secret with an access token prefix is looked up as a token and must belong to the given name; any
 other secret is a password. An email address can replace the name. Failures are throttled per
 account and client address (throttle.py). All failures have the same message, except that the owner
-of a previously valid token is told why it was rejected. With two-factor authentication, `check`
-rejects a password; the web UI calls `check_password` and then asks for a code (two_factor.py).
+of a previously valid token is told why it was rejected. With two-factor authentication,
+`authenticate` rejects a password; the web UI calls `authenticate_password` and then asks for a code
+(two_factor.py).
 
 A correct secret is cached for a minute as an HMAC under a random key, so Basic authentication does
 not run argon2 on every request. The account or token is still read each time, so disabling it takes
@@ -60,7 +61,7 @@ class PasswordDirectory(Protocol):
     """An LDAP directory that verifies passwords for the hub."""
 
     def is_for(self, account: Account | None) -> bool:
-        """Return whether the directory is asked for this account (None: an unknown name)."""
+        """Return whether the directory authenticates this account (None: an unknown name)."""
 
     def check(self, name: str, password: str) -> Account | None:
         """Return the account if the password is right. Raises Unavailable, Unauthenticated."""
@@ -96,7 +97,7 @@ class Authenticator(Collaborator, kw_only=True):
         return caller
 
     def check_first(self, attempt: LoginAttempt) -> Principal:
-        """Like `check`, but leave asking for a two-factor code to the caller."""
+        """Like `authenticate`, but leave asking for a two-factor code to the caller."""
         name = self._resolve_name(attempt.name.strip().lower())
         if attempt.secret.startswith((TOKEN_PREFIX, ORGANISATION_PREFIX)):
             caller = self._find_by_token(name, attempt.secret)
@@ -133,12 +134,12 @@ class Authenticator(Collaborator, kw_only=True):
         self.database.write_now(note, failed, name or "?", by=asker)
 
     def _explain(self, name: str, attempt: LoginAttempt) -> str:
-        """Return the explanation for a refused login attempt."""
+        """Return why a previously valid token is rejected, or "" for any other secret."""
         url = self.url or attempt.url
         return self.database.read_now(explain_refusal, name, attempt.secret, url)
 
     def check_password(self, attempt: LoginAttempt) -> Account:
-        """Like `check_first`, but refuse access tokens."""
+        """Like `authenticate_first_factor`, but raise WrongCredentials for an access token."""
         caller = self.check_first(attempt)
         if caller.account is None or caller.scope is not None:
             raise WrongCredentials
@@ -183,7 +184,7 @@ class Authenticator(Collaborator, kw_only=True):
         return self.signer.refresh_token(account.name, scope=caller.scope, stamp=caller.stamp)
 
     def _find_by_claims(self, claims: Claims) -> Principal:
-        """Return the caller behind a signed token's claims; raise if it was revoked."""
+        """Return the caller for a signed token's claims. Raises BadSignedToken if revoked."""
         stamp, _, token_id = claims.stamp.partition(":")
 
         def look(connection: Connection) -> Principal:
@@ -216,7 +217,7 @@ class Authenticator(Collaborator, kw_only=True):
         return caller
 
     def _is_due(self, token: str) -> bool:
-        """Return True once a minute for each token, so that not every use is recorded."""
+        """Return True at most once a minute per token, to limit writes. Updates the cache."""
         mark = self._mark("used", token)
         if self._is_remembered(mark):
             return False
@@ -246,13 +247,13 @@ class Authenticator(Collaborator, kw_only=True):
         return hmac.new(self._key, "\0".join(parts).encode(), hashlib.sha256).digest()
 
     def _is_remembered(self, mark: bytes) -> bool:
-        """Tell whether credentials with this fingerprint were verified a short while ago."""
+        """Return whether the cache has an unexpired entry for this key."""
         with self._lock:
             until_s = self._right.get(mark)
             return until_s is not None and until_s > self.clock()
 
     def _remember(self, mark: bytes) -> None:
-        """Cache the fingerprint of verified credentials for a short while."""
+        """Cache the key for CACHE_TTL_S, evicting the oldest entries if the cache is full."""
         with self._lock:
             self._right[mark] = self.clock() + REMEMBERED_S
             while len(self._right) > REMEMBERED:

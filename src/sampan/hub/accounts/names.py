@@ -1,11 +1,11 @@
 """Rules for names, passwords and descriptions. Pure.
 
     account, organisation   2 to 30: lower-case letters and digits, inside also single - _ .
-    repository              1 to 200: the registry's grammar, so parts with slashes between
+    repository              1 to 200: the registry's grammar, components separated by slashes
     team                    2 to 30: letters, digits, inside also - _
 
-Accounts and organisations share one set of names, since both own repositories. The first words of
-the hub's API below /v2/ are reserved, because the registry's paths begin there too.
+Accounts and organisations share one set of names, since both own repositories. The first path
+segments of the hub's API below /v2/ are reserved, because the registry's paths begin there too.
 """
 
 import re

@@ -2,8 +2,8 @@
 
 A token is the password for `docker login -u ORGANISATION`. The caller acts as the owner of the
 organisation's repositories, restricted by the token's limits. The caller has no other permissions,
-cannot list members and is not an account. Automated builds use an internal token (`OWN`) that is
-never given to users or stored.
+cannot list members and is not an account. Automated builds use an internal token
+(`BUILDS_TOKEN_ID`) that is never given to users or stored.
 """
 
 import time
@@ -60,7 +60,10 @@ def create(
     description: str = "",
     expires_ns: int | None = None,
 ) -> tuple[OrganisationToken, str]:
-    """Create a token and return it with its value, which can't be read again. Raises BadName."""
+    """Create a token, write an audit entry, and return the token with its unhashed value.
+
+    Raises InvalidField for an invalid label or limits, or an expiry in the past.
+    """
     label = check_label(label)
     _check(organisation, given)
     if expires_ns is not None and expires_ns <= time.time_ns():
@@ -115,7 +118,10 @@ def list_tokens(
 def edit(
     connection: Connection, organisation: Organisation, token_id: str, **changes: Any
 ) -> OrganisationToken:
-    """Change `label`, `description`, `is_active` or `limits`. Raises TokenNotFound, BadName."""
+    """Change `label`, `description`, `is_active` or `limits`, and write an audit entry.
+
+    Raises TokenNotFound or InvalidField.
+    """
     token = get(connection, organisation, token_id)
     if "label" in changes:
         changes["label"] = check_label(changes["label"])
@@ -172,7 +178,7 @@ def _make_caller(
     token_id: str,
     given: tuple[RepositoryLimit, ...],
 ) -> Principal:
-    """Make a caller whose account stands for the organisation."""
+    """Make a caller with a synthetic account that represents the organisation."""
     account = Account(
         id=organisation_id,
         name=name,

@@ -1,11 +1,11 @@
-"""Organisations, their members and teams. Every function runs inside the caller's transaction.
+"""Organisations, their members and teams. Functions run in the caller's transaction.
 
     organisation --< members (owner, editor, member)
                  `-< teams --< members, roles on the organisation's repositories
 
-An organisation always has an owner; removing a member also removes the member from its teams.
-`library` is the organisation of the images without a namespace in their name; only an administrator
-can create it.
+Every change writes an audit entry. An organisation always has an owner; removing a member also
+removes the member from its teams. `library` is the organisation of the images without a namespace
+in their name; only an administrator can create it.
 """
 
 from typing import Any

@@ -42,7 +42,10 @@ class LastOwner(Conflict):
 
 
 def claim_name(connection: Connection, name: str, kind: str) -> int:
-    """Create a namespace and return its id. Raises BadName, NamespaceTaken."""
+    """Create a namespace and return its ID. Raises InvalidField or NamespaceTaken.
+
+    A new organisation named `library` adopts that namespace if it exists without an owner.
+    """
     check_namespace(name)
     namespace = connection.execute(select(namespaces.c.id).filter_by(name=name)).first()
     if namespace is not None:

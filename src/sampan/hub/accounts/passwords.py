@@ -16,7 +16,7 @@ from argon2.exceptions import HashingError, InvalidHashError, VerificationError,
 from sampan.errors import Unavailable
 
 HASHES_AT_ONCE = 4  # 64 MiB each
-TOKEN_PREFIX = "smp_pat_"  # noqa: S105 - says what it is to whoever finds one in a log
+TOKEN_PREFIX = "smp_pat_"  # noqa: S105 - makes a leaked token recognizable
 ORGANISATION_PREFIX = "smp_oat_"  # the equivalent for organisation tokens
 
 
@@ -28,7 +28,10 @@ class NoRoomToHash(Unavailable):
 
 
 class Passwords:
-    """Thread-safe; every call blocks for some tens of milliseconds and may raise NoRoomToHash."""
+    """An argon2id password hasher. Thread-safe.
+
+    Hashing and verifying block for tens of milliseconds and may raise HashingUnavailable.
+    """
 
     def __init__(self, hasher: PasswordHasher | None = None) -> None:
         self._hasher = hasher or PasswordHasher()

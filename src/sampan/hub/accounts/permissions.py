@@ -7,7 +7,7 @@ into the highest level that any of them gives, `decide` compares that with what 
     none    nothing: the repository doesn't exist for them     other users, when it's private
     read    pull, see                                          everybody, when it's public
     write   + push                                             granted
-    admin   + settings, collaborators, webhooks, tags' removal granted; an organisation's editors
+    admin   + settings, collaborators, webhooks, deleting tags granted; an organisation's editors
     owner   + removal of the repository                        the account or organisation itself
 
 Invariants: an access token never grants more than its scope, regardless of its creator. A caller
@@ -53,7 +53,7 @@ class Right(StrEnum):
 
 
 class TokenScope(StrEnum):
-    """The most that an access token allows."""
+    """The maximum access that an access token allows."""
 
     PUBLIC_READ = "repo:public_read"
     READ = "repo:read"
@@ -86,10 +86,11 @@ NEEDS = {
 class AccessContext(Struct, frozen=True):
     """The facts about one caller and one repository.
 
-    `owner`: the namespace is the caller's own account. `org_role`: theirs in the organisation that
-    owns the namespace. `granted`: the highest role from being a collaborator and from teams.
-    `scope`: of the access token used; None when a password or a session was. `by_foreign_name`:
-    it was asked for by a former name in a namespace where the caller has no role.
+    `owner`: the namespace is the caller's own account. `org_role`: the caller's role in the
+    organisation that owns the namespace. `granted`: the highest role from being a collaborator and
+    from teams. `scope`: the access token's scope; None for a password or a session.
+    `by_foreign_name`: the repository was requested by a previous name in a namespace where the
+    caller has no role.
     """
 
     private: bool

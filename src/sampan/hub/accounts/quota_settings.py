@@ -15,11 +15,11 @@ from sampan.errors import Denied
 from sampan.hub.db.schema import USER, blobs, manifests, namespaces, repositories, repository_blobs
 from sampan.hub.v2.releases import is_counted
 
-UNLIMITED = 0  # in the table
+UNLIMITED = 0  # as stored in `namespaces.quota_bytes`
 
 
 class DefaultQuotas(Struct, frozen=True, kw_only=True):
-    """The default quotas; `private_repositories` counts for each account and organisation."""
+    """The default quotas; `private_repositories` applies to each account and organisation."""
 
     private_repositories: int | None = None
     account_bytes: int | None = None

@@ -1,8 +1,8 @@
 """Database queries that provide the inputs for permissions.py.
 
-`read_standing` reads them for one caller and one repository; `match_visible` expresses the same
-rules as an SQL condition for listings. The two must agree: tests compare them over the whole
-matrix.
+`read_access_context` reads the inputs for one caller and one repository; `match_visible` expresses
+the same rules as an SQL condition for listings. The two must agree: tests compare them over the
+whole matrix.
 """
 
 from typing import Any
@@ -52,7 +52,7 @@ class HubRepository(Struct, frozen=True):
     namespace_id: int
     namespace: str
     name: str
-    kind: str  # of the namespace
+    kind: str  # the namespace's kind
     is_private: bool
     description: str
     full_description: str

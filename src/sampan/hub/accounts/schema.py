@@ -8,9 +8,10 @@
 
 Tables for email links, two-factor authentication and single sign-on are in login_tables.py.
 
-An account's or organisation's id is its namespace's id: both own repositories by one name. Secrets
-are stored only as hashes: passwords by argon2, tokens and sessions by SHA-256. `stamp` is random
-and renewed with the password: tokens signed with an older stamp are invalid.
+An account's or organisation's id is its namespace's id: both share one set of names and own
+repositories. Secrets are stored only as hashes: passwords by argon2, tokens and sessions by
+SHA-256. `stamp` is random and renewed with the password: tokens signed with an older stamp are
+invalid.
 """
 
 from sqlalchemy import (
@@ -128,7 +129,7 @@ access_tokens = Table(
     Column(  # the token that created this token; deletion cascades
         "maker_id", String(36), ForeignKey("access_tokens.id", ondelete="CASCADE")
     ),
-    Column("limits", Text),  # JSON, see limits.py; NULL: all that the account has
+    Column("limits", Text),  # JSON, see limits.py; NULL if the token is unrestricted
     Index("access_tokens_by_account", "account_id"),
     Index("access_tokens_by_maker", "maker_id"),
 )

@@ -17,7 +17,7 @@ ACTIONS = (PULL, PUSH, DELETE)
 REPOSITORY = "repository"
 REGISTRY = "registry"
 CATALOG = "catalog"
-MOST_SCOPES = 20  # one for the repository and some to mount from
+MOST_SCOPES = 20  # one for the repository, the rest for blob mount sources
 NAME_MOST = 255
 
 
@@ -35,7 +35,7 @@ def parse_scopes(values: Iterable[str]) -> tuple[Grant, ...]:
     for word in " ".join(values).split()[:MOST_SCOPES]:
         kind, _, rest = word.partition(":")
         name, _, actions = rest.rpartition(":")  # a name may hold a port: host:5000/app
-        kind = kind.partition("(")[0]  # repository(plugin): the class is of no use here
+        kind = kind.partition("(")[0]  # repository(plugin): the resource class is ignored
         if kind in {REPOSITORY, REGISTRY} and name and len(name) <= NAME_MOST:
             wanted.setdefault((kind, name), set()).update(_parse_actions(kind, actions))
     return tuple(
@@ -46,7 +46,7 @@ def parse_scopes(values: Iterable[str]) -> tuple[Grant, ...]:
 
 
 def _parse_actions(kind: str, actions: str) -> set[str]:
-    """Return the known ones of a token scope's comma-separated actions, expanding `*`."""
+    """Return the supported actions in a comma-separated list, expanding `*` for a repository."""
     given = set(actions.split(","))
     if kind == REGISTRY:
         return given & {ALL}

@@ -1,6 +1,6 @@
 """Browser sessions: a random id in a cookie, its fingerprint in the database.
 
-A session ends after two weeks, at logout, or when the account's stamp changes (new password,
+A session expires after two weeks, at logout, or when the account's stamp changes (new password,
 disabled account). The CSRF token is derived from the session ID, so it needs no storage and expires
 with the session.
 """
@@ -21,7 +21,7 @@ LIFE_S = 14 * 24 * 3600
 def open_session(connection: Connection, account: Account, company_session: str = "") -> str:
     """Create a session and return the id for its cookie. Also deletes expired sessions.
 
-    `company_session` is the OpenID provider's id of the session there.
+    `company_session` is the OpenID provider's session ID.
     """
     now = time.time_ns()
     connection.execute(delete(sessions).where(sessions.c.expires_ns <= now))
@@ -68,5 +68,5 @@ def derive_form_token(session_id: str) -> str:
 
 
 def is_form_token(session_id: str, given: str) -> bool:
-    """Tell whether `given` is the session's CSRF token, in constant time."""
+    """Return whether `given` is the session's CSRF token, in constant time."""
     return hmac.compare_digest(derive_form_token(session_id).encode(), given.encode())

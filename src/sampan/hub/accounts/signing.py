@@ -6,8 +6,8 @@ Four kinds, with different audiences so that they are not interchangeable:
 
     registry   for /v2/ blobs and manifests; carries an access list; 5 minutes, or longer where
                the account's rights are checked again on each request (`anew`)
-    api        for the hub's HTTP API; carries the account and its ceiling; a day
-    refresh    to get registry tokens without the password; a month; for clients that ask
+    api        for the hub's HTTP API; carries the account and its scope; a day
+    refresh    to get registry tokens without the password; a month; issued on request
     ticket     proves a correct password while a two-factor code is pending; ten minutes
 
 The last three are revoked with the account's password or the access token that they came from
@@ -53,18 +53,19 @@ class BadSignedToken(Unauthenticated):
 
 
 class Claims(Struct, frozen=True):
-    """The content of a checked token. `subject` is the account's name, "" for anonymous."""
+    """The claims of a verified token. `subject` is the account's name, "" for anonymous."""
 
     subject: str
     scope: str | None = None
     stamp: str = ""
     grants: tuple[Grant, ...] = ()
+    # Whether permissions are checked again on every request.
     anew: bool = False
     token_id: str = ""  # the access token that was exchanged for this registry token
 
 
 class Signer:
-    """Makes and checks tokens; thread-safe. `clock` is seconds since the epoch."""
+    """Signs and verifies tokens; thread-safe. `clock` is seconds since the epoch."""
 
     def __init__(self, key: Ed25519PrivateKey, *, clock: Callable[[], float] = time.time) -> None:
         self._key = key
@@ -134,7 +135,7 @@ class Signer:
         return jwt.encode(claims, self._key, algorithm=ALGORITHM, headers={"kid": self.key_id})
 
     def _check(self, token: str, audience: str) -> Claims:
-        """Verify a token's signature, audience and times, and return its claims."""
+        """Verify signature, audience and times, and return the claims. Raises BadSignedToken."""
         try:
             if jwt.get_unverified_header(token).get("kid") != self.key_id:
                 raise BadSignedToken("signed by another key")

@@ -1,6 +1,6 @@
 """The sign-up policy and its rate limit per client address.
 
-    open       whoever fills in the form gets an account
+    open       anyone can create an account
     approval   the same, but an administrator must enable the account before it can sign in
     closed     only administrators add accounts
 

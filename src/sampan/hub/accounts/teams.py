@@ -123,7 +123,10 @@ def list_member_teams(
 def add_member(
     connection: Connection, organisation: Organisation, team: Team, account: Account
 ) -> None:
-    """Add a member of the organisation to a team. Idempotent. Raises MemberNotFound."""
+    """Add an organisation member to a team, and write an audit entry.
+
+    Does nothing if the account is already in the team. Raises MemberNotFound.
+    """
     if find_role(connection, organisation.id, account.id) is None:
         raise MemberNotFound(account.name, organisation.name)
     if not has_member(connection, team, account):
@@ -178,7 +181,7 @@ def list_collaborators(connection: Connection, repository_id: int) -> list[Repos
 def set_team_role(
     connection: Connection, repository_id: int, team: Team, role: Role | None
 ) -> None:
-    """Set the team's role on a repository; None removes it."""
+    """Set the team's role on a repository (None removes it), and write an audit entry."""
     given = {"who": f"the team {team.name}", "role": role.value if role else "none"}
     note_repository(connection, repository_id, "repo.collaborator", **given)
     connection.execute(delete(team_roles).filter_by(repository_id=repository_id, team_id=team.id))
@@ -191,7 +194,10 @@ def set_team_role(
 def set_collaborator(
     connection: Connection, repository_id: int, account: Account, role: Role | None
 ) -> None:
-    """Set the account's role on a repository; None removes it. Raises Conflict for the owner."""
+    """Set the account's role on a repository (None removes it), and write an audit entry.
+
+    Raises Conflict if the account owns the repository.
+    """
     owner_id = connection.execute(
         select(repositories.c.namespace_id).filter_by(id=repository_id)
     ).scalar_one()

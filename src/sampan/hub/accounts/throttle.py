@@ -108,7 +108,7 @@ class Throttle:
             self._count(account, make_address_key(address))
 
     def _check(self, account: str, place: str) -> None:
-        """Raise TooManyAttempts if the account or the address `place` must still wait."""
+        """Raise TooManyAttempts if the account or the address must still wait."""
         wait_s = max(
             self._compute_wait_s(("account", account), FREE_ACCOUNT),
             self._compute_wait_s(("address", place), FREE_ADDRESS),
@@ -117,7 +117,7 @@ class Throttle:
             raise TooManyAttempts(wait_s=wait_s)
 
     def _count(self, account: str, place: str) -> None:
-        """Count a failure for the account and the address `place`, evicting old entries."""
+        """Count a failure for the account and the address, evicting old entries."""
         now = self._clock()
         for key in (("account", account), ("address", place)):
             held = self._failures.pop(key, None)
@@ -127,7 +127,7 @@ class Throttle:
             self._failures.popitem(last=False)
 
     def succeeded(self, account: str, counted: str = "") -> None:
-        """Reset the account's failures, and undo one `take` for the address `counted`, if given."""
+        """Reset the account's failures, and undo one `check_and_record` for `address`, if given."""
         with self._lock:
             self._failures.pop(("account", account), None)
             held = self._failures.get(("address", make_address_key(counted))) if counted else None

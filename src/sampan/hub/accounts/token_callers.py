@@ -25,7 +25,10 @@ def find_caller(
 
 
 def explain_refusal(connection: Connection, name: str, secret: str, url: str) -> str:
-    """Return why a person's token is refused, or "" if it isn't theirs. `url` is the hub's."""
+    """Return why a personal token of `name` is rejected, or "" if it is valid or not theirs.
+
+    `url` is the hub's base URL, for links in the message.
+    """
     token = access_tokens.find(connection, secret)
     account = users.find_by_id(connection, token.account_id) if token else None
     if token is None or account is None or account.name != name:

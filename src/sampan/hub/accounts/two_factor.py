@@ -1,12 +1,12 @@
 """Two-factor codes (TOTP, RFC 6238) and recovery codes.
 
-    begin -> a secret for the authenticator app; codes are not required yet
-    turn_on(code) -> codes are required from now on; ten recovery codes, shown once
-    check(code)  the current code (+/- 30 seconds) or a recovery code; each is single-use
+    begin_setup -> a secret for the authenticator app; codes are not required yet
+    enable(code) -> codes are required from now on; ten recovery codes, shown once
+    consume(code) -> accepts a TOTP code (+/- 30 seconds) or a recovery code, each only once
 
-Turning codes on or off ends the account's other sessions. The second step of a sign-in:
+Enabling or disabling 2FA revokes the account's sessions. With 2FA, a sign-in has two steps:
 
-    password right, codes on -> a signed ticket for ten minutes -> ticket and code -> the account
+    correct password -> a signed ticket for ten minutes -> ticket and code -> the account
 
 The ticket names the account and becomes invalid when its password changes. Wrong codes are
 throttled like wrong passwords, but counted separately.
@@ -85,7 +85,10 @@ class Codes:
         return secret
 
     def turn_on(self, connection: Connection, account: Account, code: str) -> list[str]:
-        """Require codes from now on, end the sessions, return recovery codes. Raises WrongCode."""
+        """Enable two-factor authentication, revoke the sessions, and return recovery codes.
+
+        Writes an audit entry. Raises WrongCode, also if it is already enabled.
+        """
         if account.has_codes or not self._use_code(connection, account.id, code):
             raise WrongCode
         mine = second_factors.c.account_id == account.id
@@ -95,7 +98,7 @@ class Codes:
         return self._make_recovery_codes(connection, account.id)
 
     def check(self, connection: Connection, account: Account, code: str) -> None:
-        """Accept a current code or a recovery code, each only once. Raises WrongCode."""
+        """Consume a TOTP code, or a recovery code with an audit entry. Raises WrongCode."""
         if self._use_code(connection, account.id, code):
             return
         spoken = "".join(code.lower().replace("-", "").split())
@@ -165,7 +168,10 @@ def count_recovery_codes(connection: Connection, account_id: int) -> int:
 
 
 def turn_off(connection: Connection, account: Account) -> None:
-    """Delete the account's secret and recovery codes, and end its sessions. Raises NoCodes."""
+    """Delete the account's secret and recovery codes, and revoke its sessions.
+
+    Writes an audit entry. Raises TwoFactorNotEnabled.
+    """
     gone = connection.execute(delete(second_factors).filter_by(account_id=account.id)).rowcount
     connection.execute(delete(recovery_codes).filter_by(account_id=account.id))
     if not gone or not account.has_codes:
@@ -183,7 +189,7 @@ class SecondStep(Collaborator, kw_only=True):
     throttle: Throttle
 
     def ticket(self, account: Account) -> str:
-        """Sign a ticket that proves for ten minutes that the account's password was right."""
+        """Sign a ticket that proves for ten minutes that the account's password was correct."""
         return self.signer.ticket(account.name, stamp=account.stamp)
 
     def check(self, ticket: str, code: str, address: str) -> Account:

@@ -1,7 +1,7 @@
 """Accounts in the database. Every function runs inside the caller's transaction.
 
-Removing an account removes its sessions, tokens, memberships and stars; one that still owns
-repositories, or is the last owner of an organisation, isn't removed.
+Removing an account removes its sessions, tokens, memberships and stars. An account that owns
+repositories, or is the last owner of an organisation, cannot be removed.
 """
 
 import secrets
@@ -77,8 +77,8 @@ class Principal(Struct, frozen=True):
 
     `scope`, `token_id` and `limits` are the token's; without one they are None, "" and empty.
     `stamp` goes into long-lived tokens made for the caller: it changes with the password and names
-    the access token. `is_organisation`: the token is an organisation's, and `account` stands for
-    that.
+    the access token. `is_organisation`: the token is an organisation's, and `account` represents
+    the organisation.
     """
 
     account: Account | None = None
@@ -141,7 +141,7 @@ def create(
     full_name: str = "",
     is_admin: bool = False,
 ) -> Account:
-    """Create an account and its namespace. Raises BadName, NamespaceTaken."""
+    """Create an account and its namespace, with an audit entry. Raises BadName, NamespaceTaken."""
     check_email(email)
     if name == OFFICIAL:
         raise NamespaceTaken(name)
@@ -175,7 +175,7 @@ def _select_accounts() -> Select[Any]:
 
 
 def _is_linked(provider: str) -> ColumnElement[bool]:
-    """Build the SQL condition that an account has a login at this outside provider."""
+    """Build the SQL condition that an account has a login at this external provider."""
     link = outside_logins.c
     mine = (link.account_id == accounts.c.id) & (link.provider == provider)
     return select(link.account_id).where(mine).exists()
@@ -239,7 +239,7 @@ def list_accounts(
 
 
 def set_password(connection: Connection, account_id: int, password_hash: str) -> None:
-    """Set the password and revoke all sessions and refresh tokens.
+    """Set the password, revoke all sessions and refresh tokens, and write an audit entry.
 
     Raises Conflict for an LDAP account.
     """
@@ -254,12 +254,12 @@ def set_password(connection: Connection, account_id: int, password_hash: str) ->
 
 
 def set_hash(connection: Connection, account_id: int, password_hash: str | None) -> None:
-    """Store a new hash of the same password, or None if the directory checks it. Sessions stay."""
+    """Store a new hash of the same password, or None if the directory checks it. Keeps sessions."""
     _update(connection, account_id, password_hash=password_hash)
 
 
 def end_sessions(connection: Connection, account_id: int) -> None:
-    """End the account's sessions and refresh tokens; access tokens stay valid."""
+    """Revoke the account's sessions and refresh tokens; access tokens stay valid."""
     _update(connection, account_id, stamp=make_stamp())
 
 
@@ -295,7 +295,7 @@ def set_flags(
     is_active: bool | None = None,
     why: str = "",
 ) -> None:
-    """Set the given flags; disabling ends the sessions. `why` goes into the audit log."""
+    """Set the given flags; disabling revokes the sessions. `why` goes into the audit log."""
     if is_admin is not None:
         _update(connection, account_id, is_admin=is_admin)
         change = "administrator" if is_admin else "no administrator"

@@ -1,4 +1,4 @@
-"""Logging in, accounts, access tokens."""
+"""Endpoints for login, accounts and personal access tokens."""
 
 import msgspec
 from aiohttp import web
@@ -59,13 +59,13 @@ async def log_in(call: ApiCall, given: _Login) -> Json | web.Response:
 
 
 def _ask_for_code(ticket: str, text: str = "") -> web.Response:
-    """Build the 401 answer that asks for a two-factor code and carries the ticket."""
-    text = text or "Require secondary authentication on MFA enabled account"  # Docker Hub's words
+    """Build the 401 response that asks for a two-factor code and carries the ticket."""
+    text = text or "Require secondary authentication on MFA enabled account"  # Docker Hub's text
     return answer({"detail": text, "message": text, "login_2fa_token": ticket}, 401)
 
 
 async def log_in_with_code(call: ApiCall, given: _Code) -> Json | web.Response:
-    """Answer with an API token for a ticket and a two-factor code."""
+    """Exchange a ticket and a two-factor code for an API token; a wrong code gives a 401."""
     check = call.services.second_step.check
     ticket = given.login_2fa_token
     try:
@@ -86,6 +86,7 @@ async def _finish_login(call: ApiCall, caller: users.Principal) -> Json:
 
 
 async def issue_api_token(call: ApiCall, given: _Secret) -> Json:
+    """Exchange a password or access token for an API token, and audit the login."""
     attempt = LoginAttempt(given.identifier, given.secret, call.address)
     caller = await call.services.workers.run(call.services.logins.check, attempt)
     return {"access_token": (await _finish_login(call, caller))["token"]}
@@ -150,7 +151,7 @@ def create_token(call: ApiCall, connection: Connection, given: _NewToken) -> Jso
 
 
 def create_token_old(call: ApiCall, connection: Connection, given: _OldToken) -> Json:
-    """Create a token with all rights, from a request of the API before scopes."""
+    """Create a token with the admin scope, for the legacy API that has no scopes."""
     return create_token(call, connection, _NewToken(given.description, [TokenScope.ADMIN]))
 
 
@@ -178,7 +179,7 @@ def remove_token(call: ApiCall, connection: Connection) -> None:
 
 
 def _parse_scopes(given: list[str]) -> TokenScope:
-    """Return the largest of the scopes, which includes the others. Raises InvalidArgument."""
+    """Return the widest of the scopes, which includes the others. Raises InvalidArgument."""
     order = list(TokenScope)
     try:
         return max((TokenScope(text) for text in given), key=order.index)

@@ -1,4 +1,4 @@
-"""The audit log of an account or organisation, for its owners, as Docker Hub has it."""
+"""The audit log of an account or organisation, for its owners, in Docker Hub's format."""
 
 from sqlalchemy import Connection
 
@@ -36,7 +36,7 @@ def _describe_entry(entry: AuditEntry) -> Json:
 
 
 def list_actions(call: ApiCall, connection: Connection) -> Json:
-    """Answer with the kinds of action that the audit log records, by group."""
+    """Return the kinds of action that the audit log records, by group."""
     call.govern(connection, "account")
     groups = {
         group: {

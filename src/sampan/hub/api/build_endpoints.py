@@ -1,4 +1,4 @@
-"""Automated builds by the HTTP API: the source with its rules, builds, logs."""
+"""Endpoints for automated builds: the source with its rules, builds, logs."""
 
 from functools import partial
 
@@ -28,7 +28,7 @@ class _Rule(msgspec.Struct, frozen=True):
 
 
 class _Source(msgspec.Struct, frozen=True):
-    """A change of the source; fields that are left out stay as they are."""
+    """A change of the source; omitted fields are unchanged."""
 
     source_url: str = ""
     build_settings: list[_Rule] | None = None

@@ -52,7 +52,8 @@ class ApiCall(HubRequest):
         given = await self.request.read() or b"{}"
         is_form = self.request.content_type == "application/x-www-form-urlencoded"
         try:
-            if is_form and not given.lstrip().startswith((b"{", b"[")):  # curl's type for JSON too
+            # Curl labels JSON as a form.
+            if is_form and not given.lstrip().startswith((b"{", b"[")):
                 fields = dict(parse_qsl(given.decode(), keep_blank_values=True))
                 return msgspec.convert(fields, shape, strict=False)
             return msgspec.json.decode(given, type=shape)
@@ -80,7 +81,7 @@ class ApiCall(HubRequest):
         }
 
     def cut_page(self, items: Sequence[Shape], describe: Callable[[Shape], Json]) -> Json:
-        """Describe the page of a whole list that the query asks for."""
+        """Describe the requested page of `items`. Raises InvalidArgument or NotFound."""
         part = self.part()
         return self.page(part, len(items), map(describe, part.cut(items)))
 
@@ -112,7 +113,7 @@ def parse_time_ns(text: str, what: str) -> int:
     if not text:
         return 0
     try:
-        moment = datetime.fromisoformat(text.replace(" ", "+"))  # a + that wasn't quoted in a query
+        moment = datetime.fromisoformat(text.replace(" ", "+"))  # an unescaped + in a query
     except ValueError as error:
         raise InvalidArgument(f"{what} isn't a time (RFC 3339)") from error
     if moment.tzinfo is None:

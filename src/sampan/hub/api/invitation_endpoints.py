@@ -38,7 +38,7 @@ def _describe(invitation: Invited) -> Json:
 
 
 def _send(call: ApiCall, invitation: Invited, secret: str) -> Json:
-    """Mail the invitation and return its description, which has the link if there is no mail."""
+    """Email the invitation and describe it, including the link if email is not configured."""
     url = call.deliver(
         invitation.link.email, secret, invitation.organisation, invitation.link.inviter
     )
@@ -76,7 +76,7 @@ async def invite(call: ApiCall, given: _Invitations) -> Json:
 def _invite_one(
     connection: Connection, organisation: Organisation, given: _Invitations, invitee: str
 ) -> tuple[str, str]:
-    """Invite one person; return the status in Docker Hub's words, and the link's secret."""
+    """Invite one person; return Docker Hub's status string, and the link's secret or ""."""
     is_address = "@" in invitee
     account = (users.find_by_email if is_address else users.find)(connection, invitee.lower())
     if account and organisations.find_role(connection, organisation.id, account.id):
@@ -98,7 +98,10 @@ def list_invitations(call: ApiCall, connection: Connection) -> Json:
 
 
 def _get_own(connection: Connection, call: ApiCall) -> tuple[Invited, Organisation | None]:
-    """Return the path's invitation and its organisation, if the caller may change it."""
+    """Return the path's invitation and its organisation.
+
+    Raises NotFound or Denied if the caller may not change the invitation.
+    """
     invitation = invitations.get(connection, call.text("id"))
     if invitation.organisation:
         return invitation, organisations.enter(

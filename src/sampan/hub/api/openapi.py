@@ -1,7 +1,7 @@
-"""The OpenAPI description of the HTTP API, made of the route table. Pure.
+"""The OpenAPI description of the HTTP API, generated from the route table. Pure.
 
-Served at /api/openapi.json. Says what each path takes and answers; the fields of the objects are
-those of Docker's hub (shapes.py).
+Served at /api/openapi.json. Describes each path's parameters and responses; the fields of the
+objects are those of Docker's hub (shapes.py).
 """
 
 import re

@@ -63,7 +63,7 @@ def list_members(call: ApiCall, connection: Connection) -> Json:
 
 
 def export_members(call: ApiCall, connection: Connection) -> web.Response:
-    """Answer with the organisation's members as a CSV file."""
+    """Return the organisation's members as a CSV file."""
     members = organisations.list_members(connection, call.own(connection).id)
     out = io.StringIO()
     rows = csv.writer(out)

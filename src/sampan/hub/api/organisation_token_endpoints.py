@@ -1,4 +1,4 @@
-"""Access tokens of an organisation, as Docker Hub has them; for its owners."""
+"""Docker Hub-compatible endpoints for organisation access tokens. Owners only."""
 
 import msgspec
 from sqlalchemy import Connection

@@ -206,7 +206,7 @@ def search_repositories(call: ApiCall, connection: Connection) -> Json:
 
 
 def search_index(call: ApiCall, connection: Connection) -> Json:
-    """Answer `docker search`."""
+    """Serve `docker search`. Raises InvalidArgument unless `n` is from 1 to 100."""
     asked = call.query("n", "25")
     if not (asked.isdecimal() and len(asked) <= 3 and 1 <= int(asked) <= 100):
         raise InvalidArgument("n must be a number from 1 to 100")

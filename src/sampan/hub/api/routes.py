@@ -2,8 +2,8 @@
 
 The OpenAPI document is generated from the table (openapi.py), so the two cannot diverge. Every path
 is served with and without a trailing slash. Unimplemented Docker Hub paths return 501 with an
-explanation. Nothing here collides with the registry below /v2/: its first words are reserved names
-(accounts/names.py).
+explanation. Nothing here collides with the registry below /v2/: the API's first path segments are
+reserved names (accounts/names.py).
 """
 
 import logging
@@ -54,6 +54,7 @@ class ApiRoute(Struct, frozen=True):
     @property
     def body(self) -> type | None:
         """The struct that the request's body is decoded into: the type of the handler's `given`."""
+        # Looked up by name: every handler must call its body parameter `given`.
         shape: type | None = self.handler.__annotations__.get("given")
         return shape
 
@@ -238,7 +239,7 @@ class HubApi:
         except web.HTTPException:
             raise
         except ConnectionError:
-            return web.Response(status=400)  # the client went away: nobody reads it
+            return web.Response(status=400)  # the client has disconnected
         except Exception:
             log.exception("request failed what=%s %s", request.method, request.path)
             return answer_error(Internal("internal error"))

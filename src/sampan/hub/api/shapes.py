@@ -1,6 +1,6 @@
-"""The JSON objects of the HTTP API, field by field as Docker's hub has them.
+"""The JSON objects of the HTTP API, with the same fields as Docker Hub's.
 
-Fields that this hub has no notion of carry their empty value, so that clients which read them
+Fields that this hub does not support carry their empty value, so that clients which read them
 find what they expect.
 """
 
@@ -130,7 +130,7 @@ def _describe_image(platform: TagPlatform, tag: Tag) -> Json:
 
 
 def describe_account(account: Account, *, own: bool = False) -> Json:
-    """Describe an account; `own` adds the fields that only it and administrators see."""
+    """Describe an account; `own` adds the fields for its owner and administrators."""
     shape: Json = {
         "id": str(account.id),
         "uuid": str(account.id),
@@ -206,7 +206,7 @@ def describe_organisation(organisation: Organisation) -> Json:
         "type": "Organization",
         "badge": "",
         "is_active": True,
-        "two_factor_required": organisation.needs_codes,  # beyond Docker Hub
+        "two_factor_required": organisation.needs_codes,  # not in Docker Hub's API
     }
 
 

@@ -1,4 +1,4 @@
-"""Webhooks by the HTTP API: Docker Hub's pipelines (a name with addresses), and their deliveries.
+"""Webhook endpoints: Docker Hub's pipelines (a name with URLs), and their deliveries.
 
 A pipeline here is one webhook. Its secret is returned only at creation.
 """

@@ -2,8 +2,8 @@
 
     note(connection, "repo.tag.push", "alice/app", tag="v1", digest="sha256:...")
 
-`name` is a repository, an account or an organisation; its first part says whose owners see it.
-Names of actions are Docker Hub's where it has one.
+`name` is a repository, an account or an organisation; the owners of its namespace can see the
+entry. Names of actions are Docker Hub's where it has one.
 """
 
 import time
@@ -147,7 +147,7 @@ def note(
     by: AuditActor | None = None,
     **data: object,
 ) -> None:
-    """Add an entry about `name` to the audit log, by the current request's sender or `by`."""
+    """Add an entry about `name` to the audit log, attributed to `by` or the request's actor."""
     asker = by or get_sender()
     token = ""
     if asker.token_id:
@@ -220,7 +220,7 @@ def prune(connection: Connection, before_ns: int) -> int:
 
 
 def group_actions() -> Iterator[tuple[str, list[tuple[str, str]]]]:
-    """Yield each first word of the actions, with the names and labels of its actions."""
+    """Yield each action prefix, such as "repo", with the names and labels of its actions."""
     for group in dict.fromkeys(action.partition(".")[0] for action in ACTIONS):
         yield (
             group,

@@ -1,4 +1,4 @@
-"""The sender of the current request, for the audit log.
+"""The actor (sender) of the current request, for the audit log.
 
 The middleware records the address; the code that checks credentials adds the name and the access
 token. Worker threads see the same, since they run in a copy of the request's context.
@@ -34,5 +34,5 @@ def identify(name: str, token_id: str = "") -> None:
 
 
 def begin(address: str) -> None:
-    """Start the record of a request from this address."""
+    """Set the current context's actor to an anonymous sender with this address."""
     _asker.set(AuditActor(address))

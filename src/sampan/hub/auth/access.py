@@ -54,14 +54,14 @@ RIGHT: dict[Action, Right] = {
     "push": Right.PUSH,
     "delete": Right.DELETE_TAGS,
 }
-_ASKED = {"pull": (PULL,), "push": (PULL, PUSH), "delete": (DELETE,)}  # in a token's scope
+_ASKED = {"pull": (PULL,), "push": (PULL, PUSH), "delete": (DELETE,)}  # to request in a scope
 _CATALOG = Grant(REGISTRY, CATALOG, (ALL,))
 _MISSING = "insufficient_scope"
 _INVALID = "invalid_token"
 
 
 class RegistryAccess(Collaborator, kw_only=True):
-    """Implements v2.access.Access.
+    """Implements RegistryAuthorizer (v2/access.py).
 
     Challenges point to `public_url`. They use the request's own address if `public_url` is empty or
     the request is for `inner`, the only host that the build engine may reach.
@@ -171,7 +171,8 @@ class RegistryAccess(Collaborator, kw_only=True):
     def _challenge(
         self, request: web.Request, asked: Sequence[Grant], *, error: str = "", reason: str = ""
     ) -> Challenged:
-        """Build the error that sends the client to the token endpoint for the scopes `asked`."""
+        """Build the error that sends the client to the token endpoint for the `requested` scopes.
+        """
         fixed = "" if request.host == self.inner else self.public_url
         base = fixed or f"{request.scheme}://{request.host}"
         return Challenged(
@@ -199,7 +200,7 @@ def _spell_as_asked(request: web.Request, repository: str) -> str:
 
 
 def _can_create(request: web.Request) -> bool:
-    """Return whether the request can begin a repository: an upload, or a manifest."""
+    """Return whether the request can create a repository: an upload, or a manifest."""
     return request.method == "POST" or (request.method == "PUT" and "/manifests/" in request.path)
 
 

@@ -72,7 +72,7 @@ class TokenEndpoint(Collaborator):
         return _answer({**answer, **_describe_times()})
 
     async def _check_basic(self, request: web.Request) -> Principal:
-        """Return the caller that the Basic credentials prove, or NOBODY without credentials."""
+        """Return the caller that the Basic credentials prove, or ANONYMOUS if absent."""
         given = parse_authorization(request)
         if not given.scheme:
             return NOBODY

@@ -22,10 +22,10 @@ _RIGHTS = {PULL: Right.PULL, PUSH: Right.PUSH, DELETE: Right.DELETE_TAGS}
 
 
 class Creation(Struct, frozen=True):
-    """The hub's settings for repositories that a push creates; an owner may ask for private.
+    """The hub's settings for repositories that a push creates; an owner may default to private.
 
-    If the plan allows no more private ones the push is refused: it never makes a public one
-    instead.
+    If the quota of private repositories is used up, the push is rejected. It never creates a public
+    repository instead.
     """
 
     private: bool = False
@@ -35,7 +35,7 @@ class Creation(Struct, frozen=True):
 def limit_grants(
     connection: Connection, caller: Principal, wanted: Iterable[Grant]
 ) -> tuple[Grant, ...]:
-    """Cut the wanted grants down to the caller's rights, dropping those left empty."""
+    """Restrict the requested grants to the caller's rights, dropping those left empty."""
     limited = []
     for grant in wanted:
         if grant.type == REGISTRY:

@@ -22,8 +22,8 @@ Resolve = Callable[[str, int], Awaitable[Sequence[str]]]
 RESOLVE_LIMIT_S = 10.0
 # Azure's platform address is in a public range but is not an ordinary remote host.
 _METADATA = frozenset({ipaddress.ip_address("168.63.129.16")})
-# protocol assignments (a cloud's metadata is among them), and site-local IPv6: the standard
-# library's tables differ between Python's versions
+# IETF protocol assignments (used by a cloud metadata service), 6to4 relays and site-local IPv6.
+# Listed here because the standard library's tables differ between Python versions.
 _MORE = tuple(map(ipaddress.ip_network, ("192.0.0.0/24", "192.88.99.0/24", "fec0::/10")))
 _NAT64 = ipaddress.IPv6Network("64:ff9b::/96")
 _LOCAL_NAT64 = ipaddress.IPv6Network("64:ff9b:1::/48")
@@ -89,7 +89,7 @@ class AddressGuard:
             reason = getattr(error, "strerror", None) or str(error)
             raise HostUnknown(host, reason) from error
         for text in addresses:
-            # a scope (fe80::1%eth0) only makes it more local
+            # An address with a zone (fe80::1%eth0) is local, so it is never permitted.
             address = ipaddress.ip_address(text.partition("%")[0])
             if "%" not in text and self.permits(address):
                 return str(address)
@@ -129,6 +129,6 @@ def _list_translations(bits: int) -> tuple[IPv4Address, ...]:
 
     All lengths are tried because the translator's prefix length is unknown.
     """
-    without_u = (bits >> 64 << 56) | (bits & ((1 << 56) - 1))  # bits 64 to 71 are no part of it
+    without_u = (bits >> 64 << 56) | (bits & ((1 << 56) - 1))  # drop the reserved bits 64 to 71
     places = [(without_u >> 120 - length - 32) & 0xFFFFFFFF for length in (48, 56, 64)]
     return tuple(map(IPv4Address, (*places, bits & 0xFFFFFFFF)))

@@ -47,7 +47,7 @@ class Automated(Struct, frozen=True):
     repository_id: int
     namespace: str
     repository: str
-    kind: str  # of the namespace
+    kind: str  # the namespace's kind
     webhook_id: int | None
     name: str
     url: str
@@ -171,10 +171,11 @@ def change_rights(
     namespace_id: int | None = None,
     holder: str = "",
 ) -> list[Automated]:
-    """Call `change`, and return the webhooks and builds that it stops.
+    """Call `change`, and return the webhooks and builds that it stops, auditing each.
 
-    With Answer.TAKE those of organisations are handed over instead. Raises WouldStop for
-    Answer.ASK.
+    With TAKE, those in an organisation's repositories are handed over to it instead. With ASK,
+    raises AutomationWouldStop if anything would stop or an organisation token created by `holder`
+    would outlive the holder's ownership.
     """
     acting = list_acting(connection, namespace_id=namespace_id, holder=holder)
     tokens = list_tokens(connection, holder, namespace_id) if answer is Answer.ASK else []

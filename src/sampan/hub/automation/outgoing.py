@@ -27,7 +27,7 @@ LIMIT_S = 15.0
 EXCERPT_BYTES = 2048
 REDIRECTS = 2
 URL_MOST = 2048
-_FOLLOWED = frozenset({307, 308})  # those that keep the method
+_FOLLOWED = frozenset({307, 308})  # the redirects that preserve the method
 
 
 class BadTarget(InvalidArgument):
@@ -35,7 +35,7 @@ class BadTarget(InvalidArgument):
 
 
 class PostOutcome(Struct, frozen=True):
-    """The result of a POST; `status` 0 means no answer, and `error` says why."""
+    """The result of a POST; `status` 0 means no response, and `error` says why."""
 
     status: int = 0
     error: str = ""
@@ -100,7 +100,7 @@ class Poster:
         return PostOutcome(status, reason[:255], text, time.perf_counter_ns() - started)
 
     async def _follow(self, url: str, body: bytes, headers: Mapping[str, str]) -> tuple[int, bytes]:
-        """POST the body, following redirects; return the status and the answer's first bytes."""
+        """POST the body, following redirects; return the status and a body excerpt."""
         for _ in range(REDIRECTS + 1):
             status, head, location = await self._post_once(check_url(url), body, headers)
             if status not in _FOLLOWED or not location:

@@ -7,7 +7,7 @@ Each source and webhook has a holder:
     the organisation    that the repository is in: unaffected when a member leaves
 
 The organisation holds all that an owner sets up, and an editor's webhooks. Builds read images, so
-an editor's need an owner's consent (handover.py).
+an editor's builds need an owner's consent (handover.py).
 """
 
 from sqlalchemy import Connection
@@ -53,7 +53,7 @@ def name_webhook_holder(seen: Seen, caller: Principal) -> str:
 def get_actor(
     connection: Connection, who: str, repository_id: int
 ) -> tuple[Principal, HubRepository]:
-    """Return the holder `who` as a caller, with the repository, if they may still change it.
+    """Return `holder` as a caller, with the repository, if they may still change it.
 
     Raises LostRight; RepositoryNotFound for a repository that has just been removed.
     """

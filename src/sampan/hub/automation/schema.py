@@ -6,8 +6,8 @@
                    `--< builds                                   (queue and history)
 
 A delivery's payload is made once, with the row: retries send equal bytes. `next_try_ns` is when it
-is due; NULL once it has ended. Secrets (of webhooks, deploy keys, build arguments) are sealed with
-a key that isn't in the database (sealing.py).
+is due; NULL once it has finished. Secrets (of webhooks, deploy keys, build arguments) are sealed
+with a key that isn't in the database (sealing.py).
 """
 
 from sqlalchemy import (

@@ -146,7 +146,7 @@ class Automation:
         return web.json_response({"builds": made}, status=202 if made else 200)
 
     async def _take_trigger(self, request: web.Request) -> list[int]:
-        """Check a git server's report, queue its builds, and return their ids."""
+        """Authenticate a git server's webhook, queue its builds, and return their IDs."""
         source = await self.database.read(sources.find_by_trigger, request.match_info["trigger"])
         if source is None:
             raise sources.NoSource

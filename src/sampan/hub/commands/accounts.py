@@ -1,4 +1,4 @@
-"""`sampan hub user` and `sampan hub org`, and `run`, which runs all commands but the server itself.
+"""`sampan hub user` and `sampan hub org`, and `run`, the runner of all hub subcommands.
 
 Passwords are read from standard input or a terminal prompt, never from the command line. `user add`
 creates a missing hub, so that an administrator can be added before the first start. The other
@@ -181,7 +181,7 @@ def _invite(given: argparse.Namespace, database: HubDatabase) -> None:
 
 
 def _parse_quota(text: str) -> int | None:
-    """Parse a quota into its value in the table of namespaces."""
+    """Parse a quota for the database: None for `default`, UNLIMITED, or a size in bytes."""
     if text == "default":
         return None
     return quota_settings.UNLIMITED if text == "unlimited" else parse_size(text)

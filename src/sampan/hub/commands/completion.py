@@ -7,7 +7,7 @@ from sampan.hub.commands import accounts, audit, copies, gc, logins, tag_rules
 
 
 def list_flags(words: list[str]) -> list[tuple[str, str]]:
-    """Return name and help of the long flags that may follow `sampan hub WORDS`."""
+    """Return name and help of the long flags that may follow `sampan hub ARGV`."""
     makers = {
         "audit": audit.make_audit_parser,
         "copy": copies.make_copy_parser,

@@ -1,4 +1,4 @@
-"""`sampan hub logins`: try each server in logins.toml, without changing anything."""
+"""`sampan hub logins`: test each server in logins.toml, without changing anything."""
 
 import argparse
 import asyncio
@@ -23,7 +23,7 @@ def logins_entry(words: list[str]) -> int:
 
 
 def make_logins_parser() -> argparse.ArgumentParser:
-    """Build the parser of `sampan hub logins`, which tries the mail, OIDC and LDAP servers."""
+    """Build the parser of `sampan hub logins`, which tests the mail, OIDC and LDAP servers."""
     parser = make_parser("sampan hub logins", "Test a hub's SMTP, OIDC and LDAP settings")
     set_action(parser, _try_all)
     add_logins_flag(parser)
@@ -35,7 +35,7 @@ def make_logins_parser() -> argparse.ArgumentParser:
 
 
 def _try_all(given: argparse.Namespace, database: HubDatabase) -> None:
-    """Try each configured server, and raise the first failure."""
+    """Test each configured server, and raise the first failure."""
     settings: LoginSettings = build(given).login_settings
     if not (settings.mail or settings.oidc or settings.ldap):
         raise InvalidArgument("logins.toml is missing or empty")
@@ -50,7 +50,7 @@ def _try_all(given: argparse.Namespace, database: HubDatabase) -> None:
 
 
 def _say(what: str, text: str) -> None:
-    """Print the line `what: text` at once."""
+    """Print `label: text` and flush."""
     sys.stdout.write(f"{what}: {text}\n")
     sys.stdout.flush()
 

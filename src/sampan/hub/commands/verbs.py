@@ -12,11 +12,11 @@ from sampan.hub.db.engine import HubDatabase
 
 Action = Callable[[argparse.Namespace, HubDatabase], None]
 Verbs: TypeAlias = "argparse._SubParsersAction[argparse.ArgumentParser]"  # noqa: SLF001 - it has no other name
-Columns = dict[str, tuple[str, Callable[..., object]]]  # field of templates -> heading, value
+Columns = dict[str, tuple[str, Callable[..., object]]]  # template field -> heading, getter
 
 
 def show_plainly(columns: Columns, items: Sequence[object], _format: str) -> str:
-    """Format a listing as cells between tabs, for callers without tables of their own."""
+    """Format a listing as tab-separated values, for callers without a table formatter."""
     lines = [[heading for heading, _ in columns.values()]]
     lines += [[str(value(item)) for _, value in columns.values()] for item in items]
     return "".join("\t".join(cells) + "\n" for cells in lines)
@@ -49,7 +49,7 @@ def set_action(parser: argparse.ArgumentParser, action: Action) -> None:
 def add_verb(
     verbs: Verbs, name: str, action: Action, summary: str, named: str = ""
 ) -> argparse.ArgumentParser:
-    """Add a subcommand and return its parser. `named` adds a NAME argument with that help text."""
+    """Add a subcommand and return its parser. `name_help` adds a NAME argument with that help."""
     parser = verbs.add_parser(
         name,
         help=summary,

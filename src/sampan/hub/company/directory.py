@@ -2,7 +2,7 @@
 
     a base        the user's entry is searched (by `bind-dn`, or anonymously), then bound with the
                   password
-    a template    bound at once with the DN that it makes, then read
+    a template    bound directly with the resulting DN, then read
 
 Credentials are untrusted input. Names are escaped in filters and DNs. An empty password is never
 sent, because servers treat it as an anonymous bind. After a connection failure the client backs
@@ -46,7 +46,7 @@ _TOO_MANY = 4  # RFC 4511: sizeLimitExceeded
 # RFC 4511: noSuchObject, invalidDNSyntax, inappropriateAuthentication, invalidCredentials,
 # insufficientAccessRights, unwillingToPerform
 _REFUSED = frozenset({32, 34, 48, 49, 50, 53})
-_IDS = ("entryUUID", "objectGUID")  # of OpenLDAP and others; of Active Directory
+_IDS = ("entryUUID", "objectGUID")  # OpenLDAP and others; Active Directory
 
 
 class LdapUnavailable(Unavailable):
@@ -130,7 +130,7 @@ class LdapDirectory:
         return self._ask(lambda: self._check(name, password))
 
     def find(self, name: str) -> Person | None:
-        """Find somebody who may sign in by this name. Raises LdapUnavailable."""
+        """Find the user who may sign in by this name. Raises LdapUnavailable."""
 
         def work() -> Person | None:
             with self._connect_as_service() as service:
@@ -219,7 +219,7 @@ class LdapDirectory:
     def _search(
         self, connection: Any, asked: str, base: str = "", *, may_break_off: bool = False
     ) -> list[_Entry]:
-        """Return the entries that match the filter `asked`. Raises LdapUnavailable.
+        """Return the entries that match `search_filter`. Raises LdapUnavailable.
 
         With `may_break_off`, a result truncated by the server's size limit is accepted.
         """

@@ -32,7 +32,7 @@ class DirectoryLookup(Protocol):
 
 
 class LdapAuthenticator(Struct, frozen=True):
-    """Implements the directory that accounts/logins.py asks. Blocking and thread-safe."""
+    """Implements PasswordDirectory of accounts/logins.py. Blocking and thread-safe."""
 
     directory: DirectoryLookup
     rules: AdmissionRules

@@ -1,10 +1,10 @@
 """OpenID Connect sign-in, using the authorization code flow with PKCE.
 
-    begin   -> the provider's page, and the state that the browser must return (OidcState)
-    finish  code and OidcState -> ID token, checked -> Person
-    leave   -> the provider's page for signing out
-    renew   refresh token -> a new token and the user (oidc_refresh.py)
-    read_farewell  the token with which the provider reports a logout -> LogoutClaims
+    begin_login          -> the provider's URL, and the state that the browser must return
+    finish_login         code and OidcState -> verified ID token -> Person
+    get_logout_url       -> the provider's URL for signing out
+    refresh              refresh token -> a new token and the user (oidc_refresh.py)
+    verify_logout_token  the token with which the provider reports a logout -> LogoutClaims
 
 The discovery document is cached for an hour. The signing keys are fetched again when a token has an
 unknown key ID, so the provider may rotate them at any time.
@@ -61,7 +61,7 @@ async def _ask_json(
     headers: Mapping[str, str] | None = None,
     form: Mapping[str, str] | None = None,
 ) -> dict[str, Any]:
-    """Return the JSON object that the provider answers. Raises NotSignedIn, ProviderFailed."""
+    """Request a JSON object from the provider. Raises SsoLoginFailed or ProviderUnavailable."""
     try:
         async with (
             open_session(timeout=aiohttp.ClientTimeout(total=LIMIT_S), trust_env=True) as session,
@@ -160,8 +160,9 @@ class OidcProvider:
     async def begin(
         self, back: str, *, after: str = "/", account_id: int = 0, name: str = ""
     ) -> tuple[str, OidcState]:
-        """Return the provider's sign-in URL and the state to keep; the browser returns to `back`.
-        Raises ProviderFailed.
+        """Return the provider's sign-in URL, and the state that the browser must keep.
+
+        The provider sends the browser back to `redirect_uri`. Raises ProviderUnavailable.
         """
         known = await self._fetch_metadata()
         secret = secrets.token_urlsafe
@@ -184,7 +185,7 @@ class OidcProvider:
         return set((await self._fetch_metadata()).scopes_supported) - set(self.settings.scopes)
 
     def check_sender(self, issuer: str) -> None:
-        """Raise NotSignedIn if the answer names another issuer (RFC 9207)."""
+        """Raise NotSignedIn if the response names another issuer (RFC 9207)."""
         if issuer and issuer.rstrip("/") != self.settings.issuer.rstrip("/"):
             raise NotSignedIn("the response is from a different provider")
 
@@ -306,7 +307,7 @@ class OidcProvider:
     async def _verify(
         self, known: _Metadata, token: str, needed: tuple[str, ...]
     ) -> dict[str, Any]:
-        """Verify the provider's JWT, which must have the claims `needed`; return its claims."""
+        """Verify the provider's JWT, which must have the `required` claims; return its claims."""
         try:
             algorithms = ALGORITHMS & set(known.id_token_signing_alg_values_supported)
             claims: dict[str, Any] = jwt.decode(

@@ -54,7 +54,7 @@ def keep_refresh_token(
 
 
 class Renewer(Struct, frozen=True):
-    """Uses refresh tokens to learn who is still with the company. Belongs to the event loop."""
+    """Uses refresh tokens to check that users still exist at the provider. Not thread-safe."""
 
     provider: OidcProvider
     rules: AdmissionRules

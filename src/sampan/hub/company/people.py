@@ -175,7 +175,7 @@ def release_account(connection: Connection, account: Account) -> None:
 
 
 def note_seen(connection: Connection, provider: str, account: Account) -> None:
-    """Record that the provider knows the account's owner now, and end its suspension."""
+    """Record that the provider has just confirmed the user, and lift any suspension."""
     mine = (outside_logins.c.provider == provider) & (outside_logins.c.account_id == account.id)
     rested = connection.scalar(select(outside_logins.c.is_gone).where(mine))
     seen = {"seen_ns": time.time_ns(), "is_gone": False, "is_warned": False}

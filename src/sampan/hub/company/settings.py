@@ -97,7 +97,7 @@ class LoginSettings(_Table, frozen=True, kw_only=True):
 
 
 def load_logins(path: Path, *, must_exist: bool = True) -> LoginSettings:
-    """Read and check the file. Raises BadLogins, which names it and the mistake."""
+    """Read and check the file. Raises BadLogins, naming the file and the error."""
     try:
         text = path.read_bytes().decode("utf-8-sig")
     except FileNotFoundError:

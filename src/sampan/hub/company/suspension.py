@@ -47,7 +47,7 @@ def list_linked(connection: Connection, provider: str) -> dict[str, str]:
 def find_changes(
     connection: Connection, rules: AdmissionRules, people_by_subject: Mapping[str, Person | None]
 ) -> list[AccountChange]:
-    """Find the accounts in `people_by_subject` that differ from the directory's answer."""
+    """Find the accounts in `people_by_subject` that differ from the directory."""
     mapped, members = read_mapped_teams(connection, rules.teams)
     rows = connection.execute(
         select(outside_logins, accounts.c.is_active)
@@ -75,7 +75,7 @@ def find_changes(
 def read_mapped_teams(
     connection: Connection, rules: Sequence[TeamRule]
 ) -> tuple[set[str], dict[int, set[str]]]:
-    """Return the rules' teams whose organisations exist, and each account's among them."""
+    """Return the rules' teams whose organisations exist, and those teams by member ID."""
     names = {rule.team.partition("/")[0] for rule in rules}
     owners = connection.execute(
         select(namespaces.c.name)

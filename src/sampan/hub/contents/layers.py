@@ -76,7 +76,7 @@ def read_layers(layers: Iterable[AbstractContextManager[Readable]]) -> Contents:
 
 
 class _Unpacked:
-    """The layers' plain bytes, one layer after the other, up to a limit."""
+    """A reader of the current layer (`source`) that limits the total of all layers."""
 
     source: Readable
 
@@ -139,7 +139,7 @@ def _read_rest(reader: TarReader) -> Iterator[bytes]:
 
 
 class _Sent:
-    """One layer on standard input; `finish` skips its unread rest."""
+    """One layer on standard input; `drain` skips the unread remainder."""
 
     def __init__(self, source: BinaryIO, size: int) -> None:
         self._source = source

@@ -83,7 +83,7 @@ class KnownFaults:
     def __init__(self, source: Path, root: Path) -> None:
         self._source = source
         self._index = root / INDEX
-        self._counts: dict[tuple[int, str], FaultCount] = {}  # by the index's time and a digest
+        self._counts: dict[tuple[int, str], FaultCount] = {}  # by index mtime and digest
 
     def refresh(self) -> None:
         """Rebuild the index if the reports have changed."""
@@ -108,7 +108,7 @@ class KnownFaults:
     def count(self, connection: Connection, digests: Iterable[str]) -> dict[str, FaultCount]:
         """Count the vulnerabilities of the images that were scanned, by their digests.
 
-        Counts are kept until the index changes, and packages that the images share are looked up
+        Counts are cached until the index changes, and packages that the images share are looked up
         once.
         """
         try:
@@ -281,7 +281,7 @@ def _normalise(ecosystem: str, name: str) -> str:
 
 
 def _find_fix(rest: bytes, ecosystem: str, version: str) -> str:
-    """Return the version that fixes `version`, or ""; `rest` is an `Affected` as JSON."""
+    """Return the version that fixes `version`, or "" if there is none."""
     return find_fix(_decode(rest), ecosystem, version)
 
 

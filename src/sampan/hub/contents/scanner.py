@@ -176,7 +176,7 @@ def _list_texts(package: Package) -> tuple[str, ...]:
 
 
 class Watch:
-    """Scans new images and reads changed reports, in threads of its own."""
+    """Scans new images and reads changed reports, using its own thread pool."""
 
     def __init__(
         self, database: HubDatabase, storage: StorageDriver, *, known_faults: str, root: Path

@@ -2,7 +2,7 @@
 
     scans --< packages        by the digest of a platform's manifest, whichever repositories have it
 
-A scan's row is there once the image was read; `problem` says why nothing was found in it.
+A scan's row exists once the image has been read; `problem` says why nothing was found in it.
 """
 
 from sqlalchemy import BigInteger, Column, ForeignKey, Index, Integer, String, Table, Text
@@ -18,7 +18,7 @@ scans = Table(
     Column("digest", String(DIGEST_LENGTH), primary_key=True),
     Column("scanned_ns", BigInteger, nullable=False),
     Column("distribution", String(NAME_MOST), nullable=False),  # ID in os-release
-    Column("release", String(NAME_MOST), nullable=False),  # VERSION_ID there
+    Column("release", String(NAME_MOST), nullable=False),  # VERSION_ID in os-release
     Column("title", String(NAME_MOST), nullable=False),
     Column("problem", Text, nullable=False),
 )

@@ -91,7 +91,7 @@ class Hit(Struct, frozen=True):
     namespace: str
     repository: str
     tag: str
-    digest: str  # of the platform's image
+    digest: str  # the platform manifest's digest
     platform: str
     kind: str
     name: str
@@ -110,7 +110,7 @@ _COLUMNS = (
 
 
 def find_inventory(connection: Connection, digest: str) -> ScanResult | None:
-    """Return an image's scan, or None before there is one. Checks no rights."""
+    """Return an image's scan, or None if not scanned yet. Does not check permissions."""
     row = connection.execute(select(scans).filter_by(digest=digest)).first()
     if row is None:
         return None
@@ -131,7 +131,7 @@ def find_images(
 ) -> tuple[Sequence[Hit], int]:
     """Return one page of images that have a package, and the total count.
 
-    `words` are the package's name and, optionally, the beginning of its version.
+    `query` is the package's name and, optionally, a version prefix.
     """
     wanted = _match(words)
     if wanted is None:

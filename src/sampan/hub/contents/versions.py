@@ -118,14 +118,14 @@ def _rank(order: str, event: OsvEvent) -> Any:
 
 
 def _is_at_least(order: str, mine: Any, text: str) -> bool:
-    """Return whether the parsed version `mine` is `text` or later in the ecosystem `order`."""
+    """Return whether the parsed version `installed` is `text` or later in the version `scheme`."""
     other = _parse(order, text)
     return other is not None and mine >= other
 
 
 @lru_cache(maxsize=10_000)
 def _parse(order: str, text: str) -> Any:
-    """Parse a version of the ecosystem `order`; None if it isn't one."""
+    """Parse a version in an ecosystem's `scheme`; None if invalid or the scheme is unknown."""
     if order not in _ORDERS or not text:
         return None
     try:

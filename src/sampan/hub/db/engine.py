@@ -2,14 +2,14 @@
 
     SQLite       WAL, synchronous=FULL: what `write` has returned survives a power cut. One writer:
                  transactions that write begin IMMEDIATE and queue here, not in SQLite.
-    PostgreSQL   READ COMMITTED; a transaction lost to a deadlock or a restart is run again. Those
-                 that write queue here, too, for one advisory lock: also those of other processes,
-                 so that numbers that ascend are committed in their order.
+    PostgreSQL   READ COMMITTED; a transaction lost to a deadlock or a restart is retried. Write
+                 transactions queue here too, and those of all processes share one advisory lock,
+                 so that increasing IDs are committed in order.
 
 `read` and `write` take a function of a Connection, with its other arguments, and run it in a worker
 thread inside one transaction. The function holds SQL and decisions only: no files, no network, no
-awaiting, and it may run more than once. It commits when it returns and leaves nothing when it
-raises. `read_now` and `write_now` are the same for code that is in a thread already.
+awaiting, and it may run more than once. It commits when it returns and rolls back when it raises.
+`read_now` and `write_now` are the same for code that is in a thread already.
 """
 
 import asyncio
@@ -142,7 +142,7 @@ class HubDatabase:
             connection.close()
 
     def _run_with_retries(self, work: Work[[], Result], *, writes: bool) -> Result:
-        """Run a transaction, again if a deadlock or a lost connection ended it."""
+        """Run a transaction, retrying after a deadlock or a lost connection."""
         for attempt in range(1, ATTEMPTS + 1):
             try:
                 return self._run_once(work, writes=writes)

@@ -36,7 +36,7 @@ def hold(database: HubDatabase, number: int) -> Iterator[None]:
 
 
 class AdvisoryLock:
-    """An advisory lock that is held for long. Methods block; one caller at a time."""
+    """A long-lived PostgreSQL advisory lock. Methods block; one caller at a time."""
 
     def __init__(self, database: HubDatabase, number: int) -> None:
         self._database = database
@@ -97,7 +97,7 @@ async def take_turns(
 class SweepLock:
     """Held by the garbage collection for each batch of blobs that it removes.
 
-    A push that meets a blob in state `deleting` waits here. The lock is a file in the root, with
+    A push that finds a blob in state `deleting` waits here. The lock is a file in the root, with
     PostgreSQL also an advisory lock. It blocks, and excludes threads as well as processes.
     """
 

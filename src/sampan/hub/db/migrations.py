@@ -3,7 +3,7 @@
 Each part of the hub (registry, accounts, ...) owns its tables and a numbered list of steps. The
 table `schema_versions` records how many of a part's steps have been applied:
 
-    part unknown     its tables are created as they are declared now; all its steps count as seen
+    part unknown     its tables are created as they are declared now; all its steps count as applied
     fewer than ours  the missing steps run, in order, in one transaction
     more than ours   a newer program wrote it: refused
 

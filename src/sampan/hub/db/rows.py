@@ -24,7 +24,7 @@ def find_record(connection: Connection, kind: type[Record], query: Select[Any]) 
 def get_record(
     connection: Connection, kind: type[Record], query: Select[Any], missing: type[Exception]
 ) -> Record:
-    """Return the query's first row as a record, or raise `missing`."""
+    """Return the query's first row as a record, or raise `error_type`."""
     if (record := find_record(connection, kind, query)) is None:
         raise missing
     return record

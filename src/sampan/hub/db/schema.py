@@ -3,15 +3,15 @@
     namespaces --< repositories --< repository_blobs >-- blobs        what a repository may read
                               |---< manifests --< manifest_references  blobs and child manifests
                               |---< tags          (name -> manifest)
-                              |---< former_names  (lead to it until a new one takes them)
-                              |---< uploads       (bytes in the root's uploads/ID)
+                              |---< former_names  (redirect until the name is reused)
+                              |---< uploads       (bytes in the root's staging/ID)
                               `---< push_events   (outbox of pushed tags)
 
 A manifest's bytes are kept here, so a push becomes visible in one transaction: manifest, its
 references, the tag and the event. A blob's bytes are with the storage driver.
 
 There is no stored count of references: it is `manifest_references` joined by an index, so it can't
-drift from the truth. `touched_ns` is the lease of a push under way (see v2/gc.py): whoever relies
+drift from the truth. `touched_ns` is the lease of a push in progress (see v2/gc.py): whoever relies
 on a blob, a link to one or a manifest renews it in the transaction that relies on it, and resets
 `is_released` (see v2/releases.py). Deleting a repository's row deletes all of its rows here.
 """
@@ -41,7 +41,7 @@ from sampan.hub.retention.pattern_migration import renew_rules
 
 metadata = MetaData()  # of all parts of the hub: accounts and webhooks add theirs
 
-Identifier = BigInteger().with_variant(Integer, "sqlite")  # SQLite numbers only INTEGER keys
+Identifier = BigInteger().with_variant(Integer, "sqlite")  # SQLite auto-numbers only INTEGER
 
 DIGEST_LENGTH = 140  # sha512 and its prefix
 ARRIVING, LIVE, DELETING = "arriving", "live", "deleting"  # states of a blob: see v2/gc.py
@@ -52,7 +52,7 @@ ORGANISATION = "organisation"
 
 
 def _make_sorted_text(length: int) -> TypeEngine[str]:
-    """Return a text type that sorts by bytes in both databases, as pages of lists need."""
+    """Return a text type that sorts by bytes in both databases, as pagination requires."""
     return String(length).with_variant(String(length, collation="C"), "postgresql")
 
 
@@ -80,7 +80,7 @@ namespaces = Table(
     Column("name", _make_sorted_text(255), nullable=False, unique=True),
     Column("kind", String(16), nullable=False),  # USER or ORGANISATION
     Column("created_ns", BigInteger, nullable=False),
-    Column("quota_bytes", BigInteger),  # NULL: as the hub's settings say; 0: unlimited
+    Column("quota_bytes", BigInteger),  # NULL: the hub's default; 0: unlimited
     Column("retention", Text),  # see retention/rules.py
 )
 
@@ -214,7 +214,7 @@ push_events = Table(
 audit_log = Table(
     "audit_log",
     metadata,
-    Column("id", Identifier, primary_key=True),  # ascends
+    Column("id", Identifier, primary_key=True),  # increasing
     Column("time_ns", BigInteger, nullable=False),
     Column("action", String(64), nullable=False),  # see audit/entries.py
     # names, because entries outlive their subjects

@@ -30,7 +30,7 @@ class LetterWriter(Struct, frozen=True):
     base_url: str
 
     def confirmation(self, account: Account, secret: str) -> Letter:
-        """Write the email with the link that confirms the account's address."""
+        """Compose the email with the link that confirms the account's address."""
         return Letter(
             account.email,
             "Confirm your email address",
@@ -41,7 +41,7 @@ class LetterWriter(Struct, frozen=True):
         )
 
     def new_password(self, account: Account, secret: str) -> Letter:
-        """Write the email with the link that resets the account's password."""
+        """Compose the email with the link that resets the account's password."""
         return Letter(
             account.email,
             "Reset your password",
@@ -52,7 +52,7 @@ class LetterWriter(Struct, frozen=True):
         )
 
     def company_password(self, account: Account) -> Letter:
-        """Write the email saying that the password can only be changed at the company."""
+        """Compose the email saying that the identity provider manages the password."""
         return Letter(
             account.email,
             "Your password",
@@ -62,7 +62,7 @@ class LetterWriter(Struct, frozen=True):
         )
 
     def sign_in_again(self, account: Account, days: int) -> Letter:
-        """Write the email warning that access tokens stop in `days` without a new sign-in."""
+        """Compose the warning that access tokens stop working in `days` without a sign-in."""
         return Letter(
             account.email,
             f"Sign in to {self.base_url} again",
@@ -114,7 +114,7 @@ class Post:
             raise TooManyAttempts(wait_s=wait_s, what="too many password reset requests")
 
     def count_caused(self, name: str, number: int = 1) -> None:
-        """Count emails that an account is about to cause. Raises TooManyAttempts."""
+        """Count emails that an account is about to trigger. Raises TooManyAttempts."""
         waits = [self._caused.take(name) for _ in range(number if self.is_on else 0)]
         if wait_s := max(waits, default=0.0):
             raise TooManyAttempts(wait_s=wait_s, what="too many emails sent on your behalf")

@@ -1,6 +1,6 @@
 """The outgoing email queue, which keeps delivery time out of response times.
 
-    post -> queue -> a thread with smtplib -> accepted, or tried again after 30 s and after 5 min
+    enqueue -> queue -> a thread with smtplib -> accepted, or retried after 30 s and after 5 min
 
 The queue is in memory only. Undelivered emails are lost when the hub stops, and users must request
 them again.
@@ -37,7 +37,7 @@ class MailFailed(Unavailable):
 
 
 class Outbox:
-    """Delivers emails in the background while `run` runs. Belongs to the event loop."""
+    """Delivers emails in the background while `run` runs. Use it on the event loop."""
 
     def __init__(self, settings: Mail, pauses_s: tuple[float, ...] = PAUSES_S) -> None:
         """Create the queue without connecting. Raises InvalidArgument for an unreadable CA."""
@@ -64,7 +64,7 @@ class Outbox:
                 delivery.add_done_callback(lambda _: self._places.release())
 
     async def _deliver(self, letter: Letter) -> None:
-        """Send the email, retrying after pauses; log each failure."""
+        """Send the email, retrying after delays; log each failure."""
         for pause_s in self._pauses_s:
             await asyncio.sleep(pause_s)
             try:

@@ -2,7 +2,7 @@
 
     ROOT/mirror/blobs/sha256/ab/abcdef...   layers, configs, manifests; mtime is the last use
     ROOT/mirror/names/ab/abcdef...          hash of registry/name:tag -> digest, type, last check
-    ROOT/mirror/staging/                    downloads under way
+    ROOT/mirror/staging/                    downloads in progress
 
 Over the quota, or when disk space is low, the least recently used blobs are removed. Everything can
 be fetched again, so unreadable files count as missing. All methods block.
@@ -40,7 +40,7 @@ class CachedReference(msgspec.Struct, frozen=True):
 
 
 class MirrorCacheStore:
-    """The cache's files. `quota` is in bytes; 0: as much as the disk holds."""
+    """The cache's files. `quota` is in bytes; 0: unlimited."""
 
     def __init__(self, root: Path, quota: int) -> None:
         """Create the cache directories, delete unfinished downloads and measure the cache."""

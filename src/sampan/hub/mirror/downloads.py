@@ -34,7 +34,7 @@ PIECE_BYTES = 1 << 20
 
 
 class Download:
-    """The progress of one blob's download; the file at `path` exists until it has ended."""
+    """The progress of one blob's download; the file at `path` exists until it finishes."""
 
     def __init__(self) -> None:
         self.size: int | None = None  # None until the upstream reports it
@@ -55,6 +55,7 @@ class Download:
         self._shown = end
 
     def end(self, failure: SampanError | None) -> None:
+        """Mark the download as done, with its failure if any. Does not wake waiters."""
         self._failure = failure
         self.is_done = True
 
@@ -72,7 +73,7 @@ class Download:
 
 
 class Downloads(Collaborator):
-    """The downloads under way, by registry, repository and digest."""
+    """The downloads in progress, by registry, repository and digest."""
 
     remote: UpstreamClient
     shelf: MirrorCacheStore
@@ -80,7 +81,7 @@ class Downloads(Collaborator):
     _running: dict[tuple[str, str, str], Download] = field(default_factory=dict)
 
     def join(self, tasks: TaskGroup, upstream: Upstream, name: str, digest: str) -> Download:
-        """Return the blob's download, starting it in `tasks` if none is under way."""
+        """Return the blob's download, starting it in `tasks` if none is in progress."""
         key = (upstream.name, name, digest)
         download = self._running.get(key)
         if download is None:

@@ -114,7 +114,7 @@ class Manifests(Collaborator):
     async def _renew(
         self, upstream: Upstream, name: str, reference: str, key: str, kept: Kept
     ) -> Kept:
-        """Ask the upstream for the tag's digest; keep the cached manifest or fetch the new."""
+        """Ask the upstream for the tag's digest; refetch the manifest if it changed."""
         named, payload = kept
         if await self.remote.ask_digest(upstream, name, reference) != named.digest:
             return await self._fetch(upstream, name, reference, key)

@@ -258,7 +258,7 @@ class Mirror:
 
 
 def _open(download: Download) -> BinaryIO | None:
-    """Open the download's file; None once the download has ended."""
+    """Open the download's file; None once the download has finished."""
     try:
         return download.path.open("rb") if download.path else None
     except FileNotFoundError:

@@ -1,7 +1,7 @@
 """The settings of mirrored registries.
 
 --mirror docker.io                      at its own address
---mirror team=https://reg.example:5000  under a name of the administrator's
+--mirror team=https://reg.example:5000  under a custom name
 """
 
 import re
@@ -20,7 +20,7 @@ _NAME = re.compile(r"[a-z0-9]+(?:[.-][a-z0-9]+)*")
 
 
 class Upstream(Struct, frozen=True):
-    """A mirrored registry: `name` appears in images' names, `url` has no slash at its end."""
+    """A mirrored registry: `name` appears in images' names, `url` has no trailing slash."""
 
     name: str
     url: str

@@ -18,7 +18,7 @@ from sampan.registry.pusher import BlobPusher
 from sampan.registry.referrers import Referrers, add_referrers, list_referrers, name_listing
 from sampan.registry.resolver import ManifestBlob, ask_digest, fetch_manifest
 
-_MOST_DEPTH = 4  # an index in an index
+_MOST_DEPTH = 4  # nesting of indexes and referrers
 _SUFFIXES = (".sig", ".att", ".sbom")
 
 

@@ -1,6 +1,6 @@
 """Replication source and target: one is this hub, the other is a remote registry. No I/O.
 
-crew/*                    -> reg.example/team/*         * stands for the same on both sides
+crew/*                    -> reg.example/team/*         * is the same text on both sides
 docker.io/library/python  -> mirrors/python
 http://10.0.0.5:5000/app  -> crew/app                   the scheme only where it isn't https
 """

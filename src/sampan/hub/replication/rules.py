@@ -79,7 +79,7 @@ class CopyNotFound(NotFound):
 
 
 def add(connection: Connection, wanted: NewCopyRule, creator: str) -> None:
-    """Create a rule, which is due at once. Raises InvalidArgument, AlreadyExists."""
+    """Create a rule, which is due immediately. Raises InvalidArgument, AlreadyExists."""
     name = wanted.name.strip()
     if not 1 <= len(name) <= 100 or not name.isprintable():
         raise InvalidArgument("a copy's name has 1 to 100 characters")

@@ -58,7 +58,7 @@ class _Catalog(msgspec.Struct, frozen=True):
 
 
 class Runner(Collaborator):
-    """Runs copy rules. `own` is the HOST:PORT at which this hub reaches itself."""
+    """Runs copy rules. `local_address` is the HOST:PORT at which this hub reaches itself."""
 
     database: HubDatabase
     sealer: SecretSealer
@@ -85,7 +85,7 @@ class Runner(Collaborator):
         """Run the copy rule, and log unexpected errors instead of raising them."""
         try:
             await self._run_rule(rule)
-        except Exception:  # the boundary of the task: the rule is due again once its claim ends
+        except Exception:  # the rule is due again once its claim expires
             log.exception("copy broke rule=%s", rule.name)
 
     async def _run_rule(self, rule: CopyRule) -> None:
@@ -130,7 +130,7 @@ class Runner(Collaborator):
     async def _copy_repository(
         self, registries: Registries, rule: CopyRule, source: str, target: str, journal: "_Journal"
     ) -> None:
-        """Copy the wanted tags of one repository; a failing tag doesn't stop the others."""
+        """Copy the selected tags of one repository; a failing tag doesn't stop the others."""
         reference = self._make_reference(rule.source, source)
         remote_tags = await ManifestResolver(registries).tags(
             reference, credentials=self._make_credentials(rule, rule.source, source, PULL)
@@ -252,7 +252,7 @@ def _find_pushed(connection: Connection) -> list[str]:
 
 
 def _has_moved(connection: Connection, rule: CopyRule) -> bool:
-    """Return whether a wanted tag or a signature was pushed since the rule's last run began."""
+    """Return whether a selected tag or a signature was pushed since the rule's last run began."""
     query = (
         select(repositories.c.id, namespaces.c.name + "/" + repositories.c.name)
         .join_from(repositories, namespaces)

@@ -17,7 +17,7 @@ copies = Table(
     Column("name", String(100), nullable=False, unique=True),
     Column("source", String(255), nullable=False),
     Column("target", String(255), nullable=False),
-    Column("tags", Text, nullable=False),  # patterns, a line each
+    Column("tags", Text, nullable=False),  # patterns, one per line
     Column("every_s", BigInteger, nullable=False),  # 0: no schedule
     Column("at_push", Boolean, nullable=False),
     Column("username", String(255), nullable=False),

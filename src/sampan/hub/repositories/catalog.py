@@ -107,8 +107,8 @@ def list_starred(connection: Connection, caller: Principal, *, limit: int = PAGE
 def _make_order(ordering: str, words: str) -> Sequence[ColumnElement[Any]]:
     """Return the SQL sort keys for `ordering`.
 
-    BEST ranks exact name matches first, then name prefixes, then path prefixes, each by most recent
-    push. Without search words, BEST sorts by the last update.
+    BEST_MATCH ranks exact name matches first, then name prefixes, then path prefixes, each by most
+    recent push. Without search words, it sorts by the last update.
     """
     term = "-".join(words.lower().split())
     if ordering != BEST or not term:
@@ -130,7 +130,7 @@ def _list_visible(
     order: Sequence[ColumnElement[Any]],
     part: tuple[int, int],
 ) -> RepositoryPage:
-    """Return the `part` (limit, offset) of the wanted repositories that the caller may read."""
+    """Return the `window` (limit, offset) of matching repositories that the caller may read."""
     query = select_repositories().where(wanted, match_visible(caller))
     query = query.order_by(*order, repositories.c.id)
     return list_page(connection, HubRepository, query, *part)

@@ -1,6 +1,7 @@
-"""Changing repositories: functions that take a caller check the rights (repository_access.py).
+"""Repository changes. Functions that take a caller check permissions (repository_access.py).
 
-Every function runs inside the caller's transaction, so that what was decided still holds.
+Every function runs inside the caller's transaction, so the permission check and the change are
+atomic.
 """
 
 import time
@@ -77,7 +78,10 @@ def edit(
     is_private: bool | None = None,
     plan: DefaultQuotas,
 ) -> None:
-    """Change the settings that aren't None. Raises BadName, PrivateFull."""
+    """Change the settings that aren't None, with audit entries. Does not check permissions.
+
+    Raises InvalidField or PrivateQuotaExceeded.
+    """
     values: dict[str, object] = {"updated_ns": time.time_ns()}
     if description is not None:
         values["description"] = check_description(description)

@@ -1,7 +1,7 @@
 """Classify manifests (image, Helm chart, signature, ...), with the command that fetches each. Pure.
 
 The kind follows from the artifactType, else from the config's media type, else from the layers':
-cosign's signatures have the config of an image. Attestations are told apart by their predicates.
+cosign's signatures have the config of an image. Attestations are distinguished by their predicates.
 """
 
 from collections.abc import Iterable

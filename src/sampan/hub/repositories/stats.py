@@ -1,6 +1,6 @@
 """The numbers behind the charts: pulls by day, storage by repository and by owner.
 
-Nothing here checks rights.
+Nothing here checks permissions.
 """
 
 import time
@@ -38,7 +38,7 @@ class StorageShares(Struct, frozen=True):
 
 
 class OwnerUsage(Struct, frozen=True):
-    """An owner's use and its limits, where None is unlimited.
+    """An owner's usage and limits, where None is unlimited.
 
     A large owner's `used_bytes` are those of `counted_ns`, and None before the first count.
     """
@@ -58,7 +58,7 @@ class StorageCensus:
         self._last: StorageShares | None = None
 
     def read(self, connection: Connection) -> StorageShares | None:
-        """Return the shares; None in a large hub before its first count."""
+        """Return the breakdown; None in a large hub before its first count."""
         return self._last if _has_many_links(connection, true()) else self.recount(connection)
 
     def read_holdings(

@@ -24,9 +24,9 @@ from sampan.hub.repositories.history import Layer
 from sampan.hub.repositories.tag_order import make_version_key
 from sampan.hub.retention.retention import find_subject_digest
 
-PAYLOADS_BYTES = 8 << 20  # of indexes for one page of tags
+PAYLOADS_BYTES = 8 << 20  # index bytes read for one page of tags
 PLATFORMS_MOST = 100  # of one tag
-ALIASES_MOST = 3  # of one tag in a list
+ALIASES_MOST = 3  # per tag in a list
 _IN_ONE_QUERY = 1000  # parameters
 
 INDEXES = frozenset(
@@ -78,7 +78,7 @@ class Tag(msgspec.Struct, frozen=True):
     kind: kinds.ArtifactKind = kinds.IMAGE
     artifact_type: str = ""
     subject: str = ""  # the digest of the image that it belongs to
-    attestations: tuple[str, ...] = ()  # digests of those in the index
+    attestations: tuple[str, ...] = ()  # digests of the index's attestation manifests
 
     @property
     def size(self) -> int:
@@ -343,7 +343,7 @@ def _make_platforms(
 
 
 def _make_platform(row: Row[Any], said: Mapping[str, Any] | None) -> TagPlatform:
-    """Build a tag's platform from a manifest's row; the index's values in `said` win."""
+    """Build a tag's platform from a manifest's row; the index's `declared` values win."""
     said = said or {}
     return TagPlatform(
         os=str(said.get("os") or row.os),

@@ -23,7 +23,7 @@ def _is_shell(pattern: str) -> bool:
 
 
 def _keep_expression(pattern: str, *, protects: bool) -> str:
-    """Rewrite an old regex that would now read as a glob; one that `protects` may stay."""
+    """Rewrite an old regex that would now read as a glob; if it `protects`, it may be kept."""
     if not _is_shell(pattern) or set(pattern).isdisjoint("*?!"):
         return pattern
     return pattern if protects and _AFTER_LETTER.fullmatch(pattern) else f"/^{pattern}$/"

@@ -39,12 +39,12 @@ def is_expression(text: str) -> bool:
 
 
 def is_shell(text: str) -> bool:
-    """Return whether the text is a shell pattern rather than a regular expression."""
+    """Return whether the text is a glob rather than a regular expression."""
     return bool(_SHELL.fullmatch(text)) and not _DOT_FOR_ANY.search(text)
 
 
 def translate_shell(text: str) -> str:
-    """Translate a shell pattern into a regular expression for whole names."""
+    """Translate a glob into a regular expression for whole names."""
     parts = []
     for part in re.findall(r"\[!?[^\]]+\]|.", text):
         if len(part) > 1:

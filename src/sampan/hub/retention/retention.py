@@ -1,6 +1,6 @@
 """Decide which tags a retention rule removes. Pure.
 
-A rule says which tags are kept; all others are removed. Signatures and their like
+A rule says which tags are kept; all others are removed. Signatures and similar attachments
 (`sha256-....sig`) are kept or removed together with their image.
 """
 
@@ -34,7 +34,7 @@ class Retention(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_
 
 
 class Known(msgspec.Struct, frozen=True):
-    """The facts about a tag that a rule looks at."""
+    """The attributes of a tag that a rule evaluates."""
 
     name: str
     digest: str

@@ -4,7 +4,7 @@
     repositories.retention        NULL, or a Retention as JSON: overrides the namespace's
     namespaces.retention          the same, for repositories without one
 
-Functions take the Connection of a transaction that the caller runs.
+Functions run in the caller's transaction. Every change writes an audit entry.
 """
 
 import time

@@ -1,7 +1,7 @@
 """Blobs as files:
 
     ROOT/blobs/sha256/ab/abcdef...    complete, checked, fsynced
-    ROOT/staging/                     uploads under way, on the same file system
+    ROOT/staging/                     uploads in progress, on the same file system
 
 A staged file is fsynced and renamed into place, and then its directory is fsynced. The two-digit
 prefix directories are created on demand and never removed.
@@ -31,6 +31,7 @@ class FilesystemDriver:
         descriptor = os.open(staged, os.O_RDWR | os.O_CLOEXEC)
         try:
             os.utime(descriptor)  # garbage collection reads the mtime as the time of storage
+            # Sync before the rename, so a crash cannot leave a truncated file under the digest.
             os.fsync(descriptor)
         finally:
             os.close(descriptor)

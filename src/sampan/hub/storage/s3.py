@@ -119,7 +119,7 @@ class S3Driver:
             )
 
     def list_pieces(self, upload: str) -> Sequence[tuple[int, int]]:
-        """Return the start and end offsets of the upload's pieces in the bucket."""
+        """Return the start and end offsets of the upload's chunks in the bucket."""
         prefix = self._name_piece(upload)
         starts = (
             (int(key.removeprefix(prefix)), size) for key, size, _ in self._list_objects(prefix)
@@ -141,7 +141,7 @@ class S3Driver:
                 self._client.delete_object(Bucket=self._bucket, Key=self._name_piece(upload, start))
 
     def _name_piece(self, upload: str, start: int | None = None) -> str:
-        """Return the object key of the upload's piece at `start`, or the prefix of all."""
+        """Return the object key of the upload's chunk at `start`, or the prefix of all."""
         place = self._prefix.removesuffix("blobs/") + f"uploads/{upload}/"
         return place if start is None else f"{place}{start:015}"
 
@@ -181,7 +181,7 @@ def _make_client(endpoint: str, region: str) -> tuple[Any, Any, tuple[type[Excep
     settings = Config(
         max_pool_connections=CONNECTIONS,
         retries={"mode": "standard", "max_attempts": 4},
-        request_checksum_calculation="when_required",  # stores other than AWS refuse new ones
+        request_checksum_calculation="when_required",  # non-AWS stores reject newer checksums
         response_checksum_validation="when_required",
         signature_version="s3v4",  # presigned URLs otherwise use the older signature version
         s3={"addressing_style": "path"} if endpoint else {},

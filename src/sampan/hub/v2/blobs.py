@@ -3,8 +3,8 @@
 A commit claims the digest, puts the bytes, then publishes them:
 
     transaction   row `arriving` (or the live one touched)       gc leaves it alone from here
-    storage       the checked file is put in its place, durable
-    transaction   row `live`, linked to the repository, upload forgotten   COMMIT POINT
+    storage       the checked file is moved into storage, durably
+    transaction   row `live` and linked, upload row deleted (COMMIT POINT)
 
 The second step is skipped if the blob is already stored. If garbage collection is deleting the
 blob, the commit waits for the sweep lock, which is held until the blob is deleted. If the
@@ -44,7 +44,7 @@ from sampan.lib.structs import Collaborator
 
 RENEW_SHARE = 4  # a lease is renewed once a quarter of it has elapsed
 
-Check = Callable[[Connection], None]  # at the end of a transaction; raises to undo it
+Check = Callable[[Connection], None]  # at the end of a transaction; raises to roll it back
 
 
 class VerifiedUpload(Struct, frozen=True, kw_only=True):
@@ -109,6 +109,7 @@ class Blobs(Collaborator, kw_only=True):
         try:
             await self._commit(wanted, staged, check)
         except (NameUnknown, StorageFull):
+            # A concurrent commit of the same digest may still need the stored data.
             if self._committing[wanted.digest] == 1:
                 await self.workers.run(self._take_away, wanted.digest)
             raise

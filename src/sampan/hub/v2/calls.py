@@ -1,4 +1,4 @@
-"""One request to the registry, and the parts that its endpoints work with."""
+"""One request to the registry, and the services that its endpoints use."""
 
 from aiohttp import web
 from msgspec import Struct
@@ -19,7 +19,7 @@ from sampan.lib.concurrency.workers import Workers
 
 
 class RegistryParts(Struct, frozen=True):
-    """The parts that the registry's endpoints use; made once, by the hub's wiring."""
+    """The services that the registry's endpoints use; created once, by the hub's wiring."""
 
     access: Access
     database: HubDatabase

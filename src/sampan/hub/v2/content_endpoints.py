@@ -66,7 +66,7 @@ async def read_manifest(call: RegistryCall) -> web.StreamResponse:
 
 
 async def _renew(call: RegistryCall, manifest: Stored) -> None:
-    """Renew a manifest's lease: a client that asks by HEAD may rely on it for a while."""
+    """Renew a manifest's lease: a client that sent HEAD may skip pushing the manifest."""
     lease_ns = call.parts.lease_s * 1_000_000_000
     if not manifest.is_released and manifest.touched_ns < time.time_ns() - lease_ns // RENEW_SHARE:
         await call.parts.database.write(manifests.touch, manifest.repository_id, manifest.digest)

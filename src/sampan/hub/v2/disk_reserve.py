@@ -5,7 +5,7 @@
     removals | accepted                        | accepted      | accepted (lib/sqlitespare.py)
 
 Disk space counts as low when little is left, and for a while after a push was rejected. Content
-deleted during that time is released as under a quota, and collected within minutes (gc.relieve)
+deleted during that time is released as under a quota, and collected within minutes (see gc.py)
 instead of days.
 """
 
@@ -31,7 +31,7 @@ class DiskFull(RegistryFailure):
 
 
 def has_room(folder: Path | int, more: int) -> bool:
-    """Return whether `more` bytes fit without using the reserve; `folder` may be a descriptor."""
+    """Return whether `size_bytes` fit without using the reserve; accepts a path or descriptor."""
     disk = os.statvfs(folder)
     return disk.f_bavail * disk.f_frsize >= more + RESERVE_BYTES
 
@@ -49,7 +49,7 @@ class DiskRoom:
         self._refused_s = -SHORT_S
 
     def check(self, more: int) -> None:
-        """Raise DiskFull unless `more` bytes fit."""
+        """Raise DiskFull, and record the rejection, unless `size_bytes` fit."""
         if not has_room(self._folder, more):
             raise self.refuse()
 

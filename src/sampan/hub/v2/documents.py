@@ -65,7 +65,7 @@ class PlatformFacts(msgspec.Struct, frozen=True):
 
 
 def read(payload: bytes, content_type: str) -> ManifestFacts:
-    """Check a pushed manifest and return its facts. Raises ManifestInvalid."""
+    """Check a pushed manifest and return its metadata. Raises ManifestInvalid."""
     try:
         document = msgspec.json.decode(payload, type=_Document)
     except (msgspec.DecodeError, RecursionError) as error:
@@ -76,7 +76,7 @@ def read(payload: bytes, content_type: str) -> ManifestFacts:
     children = document.manifests or []
     if len(layers) + len(children) > REFERENCES_MOST:
         raise ManifestInvalid("manifest invalid", reason="too many references")
-    needed = [part.digest for part in layers if not part.urls]  # with URLs: kept elsewhere
+    needed = [part.digest for part in layers if not part.urls]  # skip foreign layers
     if config is not None:
         needed.append(config.digest)
     return ManifestFacts(

@@ -187,10 +187,10 @@ def make_error_response(error: SampanError) -> web.Response:
     """Build the distribution API's JSON response for an error."""
     status, code = _find_status(error)
     headers = dict(API_VERSION)
-    details: list[Any] = [getattr(error, "detail", None) or None]  # also of accounts' refusals
+    details: list[Any] = [getattr(error, "detail", None) or None]  # quota errors have it too
     if isinstance(error, RegistryFailure):
         headers |= error.headers
-    challenge = getattr(error, "challenge", None)  # Challenged, of whichever access is in use
+    challenge = getattr(error, "challenge", None)  # set by AuthChallenge
     if challenge:
         headers["WWW-Authenticate"] = challenge
     if isinstance(error, TooManyAttempts):

@@ -2,7 +2,7 @@
 
     blob:   (none) --push claims--> arriving --bytes durable--> live
                                        |  push abandoned         |  no repository has it
-                                       `------> deleting <-------'   and its lease is over
+                                       `------> deleting <-------'   and its lease has expired
                                                    |  bytes removed, then the row
                                                  (none)
 
@@ -74,7 +74,7 @@ log = logging.getLogger(__name__)
 
 HURRIED_S = 60  # grace period for released content when disk space is low
 BATCH = 200  # rows in one transaction, so that pushes wait for milliseconds
-SWEEP_BATCH = 50  # blobs removed in one go under the sweep lock
+SWEEP_BATCH = 50  # blobs removed per acquisition of the sweep lock
 
 
 class GarbageCounts(Struct):
@@ -268,18 +268,18 @@ class HubGarbageCollector(Collaborator, kw_only=True):
 
 
 def _is_garbage(cut: int) -> ColumnElement[bool]:
-    """Build the SQL condition for unlinked or half-arrived blobs untouched since `cut`."""
+    """Build the SQL condition for unlinked or `arriving` blobs untouched since the cutoff."""
     return _is_unlinked(cut) | and_(blobs.c.touched_ns < cut, blobs.c.state == ARRIVING)
 
 
 def _is_unlinked(cut: int) -> ColumnElement[bool]:
-    """Build the SQL condition for blobs in no repository and untouched since the time `cut`."""
+    """Build the SQL condition for blobs in no repository and untouched since the cutoff."""
     linked = exists().where(repository_blobs.c.digest == blobs.c.digest)
     return and_(blobs.c.touched_ns < cut, blobs.c.state == LIVE, ~linked)
 
 
 def _is_unneeded(cut: int) -> ColumnElement[bool]:
-    """Build the SQL condition for blob links that no manifest uses, untouched since `cut`."""
+    """Build the SQL condition for blob links unused by manifests and older than the cutoff."""
     return (repository_blobs.c.touched_ns < cut) & ~is_referenced()
 
 

@@ -45,7 +45,7 @@ class Stored(Struct, frozen=True):
 
 
 class PushedManifest(Struct, frozen=True):
-    """A manifest to store, with the facts that were read from it."""
+    """A manifest to store, with its parsed metadata."""
 
     digest: str
     payload: bytes
@@ -257,7 +257,7 @@ def list_referrers(
 ) -> tuple[list[Referrer], bool]:
     """Return one page of referrers after the digest `after`, and whether more follow.
 
-    A missing repository has none: the specification wants no 404.
+    A missing repository has none: the specification forbids a 404.
     """
     mine = manifests.c.repository_id == find_id(connection, repository)
     wanted = mine & (manifests.c.subject_digest == digest) & (manifests.c.digest > after)

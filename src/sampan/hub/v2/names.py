@@ -6,7 +6,7 @@
     /v2/NAME/manifests/TAG or DIGEST    /v2/NAME/referrers/DIGEST
 
 NAME has slashes itself, so paths are read from their end. The hub's own API lies below /v2/ too:
-names that begin with one of its words are refused.
+names that begin with one of its path segments are rejected.
 """
 
 import hashlib

@@ -1,7 +1,7 @@
 """Counting pulls without writing to the database for each.
 
-A pull is one GET of a manifest. Counts gather in memory and are written together every few
-seconds; a crash loses those of the last seconds, which is all right for a statistic. Besides the
+A pull is one GET of a manifest. Counts accumulate in memory and are written together every few
+seconds; a crash loses those of the last seconds, which is acceptable for a statistic. Besides the
 total, each repository has a count for each of the last `DAYS` days (UTC) with pulls.
 """
 
@@ -46,7 +46,7 @@ class PullCounts:
         self._database = database
         self._pulls: Counter[int] = Counter()
         self._askers: dict[tuple[int, str, str, str, str], int] = {}
-        self._tags: dict[tuple[int, str], int] = {}  # also digests: whoever runs an image has those
+        self._tags: dict[tuple[int, str], int] = {}  # by repository ID and tag or digest
 
     def count(self, repository_id: int, reference: str) -> None:
         """Count a pull of a tag or digest."""
@@ -57,7 +57,7 @@ class PullCounts:
         self._askers[key] = self._askers.get(key, 0) + 1
 
     async def flush(self) -> None:
-        """Write the gathered counts and times, and log pulls of private repositories."""
+        """Write the gathered counts and times, and audit pulls of private repositories."""
         if not self._pulls:
             return
         pulls, self._pulls = self._pulls, Counter()

@@ -1,16 +1,16 @@
 """Storage quota enforcement during uploads: a push over the quota is rejected and cleaned up.
 
     used      blobs and manifests of the namespace, from the database at the start of a request
-    staged    what its uploads under way hold, counted piece by piece: many of them at once, or
-              abandoned ones, don't get around the quota
-    left      quota - used - staged: what another piece must fit into
+    staged    the bytes of its unfinished uploads, counted chunk by chunk, so that concurrent or
+              abandoned uploads cannot bypass the quota
+    left      quota - used - staged: what the next chunk must fit into
 
 An interrupted upload can be resumed, but is evicted if another upload needs the space. Blobs from a
 rejected or interrupted push no longer count toward the quota.
 
 Publishing a blob, mounting one and storing a manifest recheck the quota within their transaction
-(`check_storage`), so nothing that is visible exceeds a quota. Namespaces without a quota cost one
-indexed read per upload request.
+(`check_storage_quota`), so nothing that is visible exceeds a quota. Namespaces without a quota cost
+one indexed read per upload request.
 """
 
 import time
@@ -34,7 +34,7 @@ from sampan.hub.v2.repositories import find_id, name_owner
 from sampan.lib.structs import Collaborator
 
 IDLE_S = 600  # an upload that receives no data for this long is considered abandoned
-Staged = tuple[int, float]  # bytes, seconds since the last of them
+Staged = tuple[int, float]  # size in bytes, seconds since the last write
 
 
 class QuotaUsage(Struct):
@@ -45,6 +45,7 @@ class QuotaUsage(Struct):
     used: int = 0
     staged: dict[str, int] = field(default_factory=dict)  # by upload
     active: set[str] = field(default_factory=set)  # uploads that a request works on
+    # Interrupted or idle uploads, which may be evicted.
     broken_off: set[str] = field(default_factory=set)
 
     def check(self, more: int) -> None:

@@ -1,4 +1,4 @@
-"""Release removed content under a quota: it stops counting at once, and is collected later.
+"""Release removed content under a quota: it stops counting immediately, and is collected later.
 
 An unreferenced manifest, and the links to its blobs, are marked `is_released`. They are retained
 for one lease period so that running pulls and pushes succeed. Garbage collection then deletes them,

@@ -2,7 +2,7 @@
 
 The functions take the Connection of a transaction that the caller runs (`Database.read`, `write`).
 Renewing `touched_ns` comes first wherever a blob is relied on: it locks the row against gc, which
-looks at that time again before it takes the row (see gc.py).
+rechecks that time before it deletes the row (see gc.py).
 """
 
 import time
@@ -44,7 +44,7 @@ def get_dialect_insert(connection: Connection) -> "type[sqlite.Insert | postgres
     """Return the database's own INSERT class, which has ON CONFLICT."""
     if connection.dialect.name == "sqlite":
         return sqlite.Insert
-    from sqlalchemy.dialects import postgresql  # a twentieth of the start: loaded with its driver
+    from sqlalchemy.dialects import postgresql  # lazy: 5% of startup time
 
     return postgresql.Insert
 
@@ -76,7 +76,7 @@ def find_renamed(connection: Connection, namespace: str, name: str) -> int | Non
 
 
 def name_owner(connection: Connection, repository: str) -> str:
-    """Return the namespace that a repository is in, even if it is asked for by a former name."""
+    """Return the namespace that a repository is in, even if it is requested by a previous name."""
     query = select(namespaces.c.name).join(repositories)
     result = connection.execute(query.where(repositories.c.id == find_id(connection, repository)))
     return result.scalar_one_or_none() or split(repository)[0]
@@ -91,7 +91,7 @@ def get_id(connection: Connection, repository: str) -> int:
 
 
 def is_known(connection: Connection, repository: str) -> bool:
-    """Return whether the repository exists and has had a manifest, or was created by hand."""
+    """Return whether the repository exists and has had a manifest, or was created explicitly."""
     wanted = repositories.c.id == find_id(connection, repository)
     return has_rows(connection, select_paths().where(wanted))
 

@@ -1,7 +1,7 @@
 """The registry's part of the application: every path below /v2/ that isn't the hub's own API.
 
 `handle` finds what the path names, then the endpoint for the method, and turns failures into the
-protocol's error bodies. The body of a request that was refused isn't read to its end here:
+protocol's error bodies. The body of a rejected request isn't read to its end here:
 aiohttp drains or closes the connection.
 """
 

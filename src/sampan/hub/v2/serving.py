@@ -23,7 +23,7 @@ from sampan.lib.structs import Collaborator
 
 PIECE_BYTES = 1 << 20
 LEAST_PIECE_BYTES = 32 << 10
-SLICE_BYTES = 128 << 10  # written at once: TLS keeps a buffer of the largest write
+SLICE_BYTES = 128 << 10  # TLS keeps a buffer of the largest write
 _RANGE = re.compile(r"bytes=(\d*)-(\d*)", re.ASCII)
 _LONGEST_NUMBER = 19
 
@@ -142,7 +142,7 @@ async def send_pieces(
 ) -> int:
     """Copy `size` bytes to the client and return their number: fewer if `source` ends early.
 
-    A piece is as large as the socket has room for, so little waits in memory for a slow client.
+    Each chunk is sized to the socket's free buffer space, so a slow client uses little memory.
     """
     _get_transport(request).set_write_buffer_limits(LEAST_PIECE_BYTES)
     sent = 0
@@ -160,7 +160,7 @@ async def send_pieces(
 
 
 def _get_transport(request: web.Request) -> asyncio.Transport:
-    """Return the client's connection. Raises ConnectionResetError once the client has left."""
+    """Return the client's connection. Raises ConnectionResetError if the client is gone."""
     if request.transport is None or request.transport.is_closing():
         raise ConnectionResetError
     return request.transport

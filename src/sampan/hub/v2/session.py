@@ -46,7 +46,7 @@ class BlobUpload:
     def take(self) -> object:
         """Make the caller the only writer, and return the owner token for the other methods.
 
-        Raises UploadInvalid between `check` and `reopen`.
+        Raises UploadInvalid between `verify` and `reopen`.
         """
         with self._lock:
             if self._is_checked:
@@ -86,11 +86,11 @@ class BlobUpload:
                 self._close()
 
     def is_owned(self, owner: object) -> bool:
-        """Return whether `owner` stands for the request that now writes to the upload."""
+        """Return whether `owner` is the token of the current writer."""
         return self._owner is owner
 
     def shorten(self, owner: object, size: int) -> None:
-        """Cut the upload down to `size` bytes. Raises UploadInvalid, UploadUnknown."""
+        """Truncate the upload to `size` bytes. Raises UploadInvalid, UploadUnknown."""
         with self._lock:
             self._check_owner(owner)
             if size < self.size:
@@ -128,7 +128,7 @@ class BlobUpload:
             self._is_checked = True
 
     def reopen(self) -> None:
-        """Let requests append again, after a checked upload has failed to become a blob."""
+        """Let requests append again, after a verified upload has failed to become a blob."""
         with self._lock:
             self._is_checked = False
 

@@ -1,6 +1,6 @@
 """Uploads that another hub can resume, because the received data is also stored in the bucket.
 
-    PREFIX/uploads/ID/START     the bytes that one request brought, from START on
+    PREFIX/uploads/ID/START     the bytes of one request, from offset START
 
 Each hub keeps the session in its own staging directory and fetches the data received by other hubs
 before it continues. The digest is verified over the whole upload. The chunks are deleted when the
@@ -16,25 +16,25 @@ from sampan.hub.v2.session import READ_BYTES, BlobUpload
 
 
 class Pieces(Protocol):
-    """Stores the pieces of shared uploads. Methods block and raise Unavailable."""
+    """Stores the chunks of shared uploads. Methods block and raise Unavailable."""
 
     def put_piece(self, upload: str, start: int, staged: Path) -> None:
         """Store the file's bytes from `start` on."""
         ...
 
     def list_pieces(self, upload: str) -> Sequence[tuple[int, int]]:
-        """Return start and end (exclusive) of each piece."""
+        """Return start and end (exclusive) of each chunk."""
         ...
 
     def open_piece(self, upload: str, start: int) -> AbstractContextManager[BinaryIO]: ...
 
     def remove_pieces(self, upload: str) -> None:
-        """Remove all pieces of the upload, if there are any."""
+        """Remove all chunks of the upload, if there are any."""
         ...
 
 
 def share(session: BlobUpload, owner: object, pieces: Pieces) -> None:
-    """Store the bytes that the request `owner` brought, for other hubs. Blocks."""
+    """Store the bytes that the request `owner` appended, for other hubs. Blocks."""
     size = session.size
     if session.is_listed and session.is_owned(owner) and size > session.shared:
         pieces.put_piece(session.id, session.shared, session.path)
@@ -64,7 +64,7 @@ def catch_up(session: BlobUpload, pieces: Pieces) -> None:
 
 
 def join(pieces: Sequence[tuple[int, int]]) -> list[tuple[int, int]]:
-    """Return the pieces that follow each other from byte 0; repeated requests may overlap."""
+    """Return the contiguous chunks from byte 0; repeated requests may overlap."""
     joined: list[tuple[int, int]] = []
     reached = 0
     for start, end in sorted(pieces):

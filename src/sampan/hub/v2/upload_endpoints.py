@@ -2,7 +2,7 @@
 
 POST   .../blobs/uploads/                     202, a session
 POST   .../blobs/uploads/?digest=D            201, the body is the whole blob
-POST   .../blobs/uploads/?mount=D&from=NAME   201, or 202 and a session when it can't be
+POST   .../blobs/uploads/?mount=D&from=NAME   201, or 202 and a session if the mount fails
 PATCH  .../blobs/uploads/ID                   202; with Content-Range only in order (416)
 PUT    .../blobs/uploads/ID?digest=D          201; a body is the last bytes
 GET    .../blobs/uploads/ID                   204; DELETE 204
@@ -96,7 +96,7 @@ async def append(call: RegistryCall) -> web.StreamResponse:
 
 
 async def get_status(call: RegistryCall) -> web.StreamResponse:
-    """Answer with the range of bytes that a blob upload has received."""
+    """Respond with the range of bytes that a blob upload has received."""
     await call.require("push")
     return web.Response(status=204, headers=_describe_progress(call, await _get_session(call)))
 
@@ -165,7 +165,7 @@ async def _claim_quota(call: RegistryCall, claim: Callable[[], None], room: Quot
 
 @asynccontextmanager
 async def _reserve_quota(call: RegistryCall, session: BlobUpload) -> AsyncIterator[_QuotaCounter]:
-    """Count the request's bytes against the quota; refuse at once if its length can't fit."""
+    """Count the request's bytes against the quota; reject it up front if its length can't fit."""
     room = await call.parts.quotas.open(call.target.repository)
     counter = _QuotaCounter(call, room, session)
     if room is None:

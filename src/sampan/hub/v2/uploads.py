@@ -35,7 +35,7 @@ Take = Callable[[int], Awaitable[None]]
 
 
 class BlobUploads(Collaborator, kw_only=True):
-    """All upload sessions of the hub; `pieces` is for hubs that share their uploads."""
+    """All upload sessions of the hub; `chunk_store` is for hubs that share their uploads."""
 
     database: HubDatabase
     staging: Path
@@ -111,7 +111,7 @@ class BlobUploads(Collaborator, kw_only=True):
             del piece  # free the memory, because the client may stall
 
     async def release(self, session: BlobUpload, owner: object) -> None:
-        """End a request's appending, and share its bytes with the other hubs."""
+        """Share the request's bytes with the other hubs, and give up its write access."""
         try:
             if self.pieces is not None:
                 await self.workers.run(share, session, owner, self.pieces)
@@ -141,7 +141,9 @@ class BlobUploads(Collaborator, kw_only=True):
             await self.workers.run(session.remove)
 
     async def end(self, identifier: str) -> None:
-        """Forget a finished or deleted upload's session, and remove its pieces from the bucket."""
+        """Forget a finished or deleted upload's session, and remove its shared chunks; logs
+        failures.
+        """
         self._sessions.pop(identifier, None)
         if self.pieces is not None:
             try:

@@ -27,8 +27,9 @@ _BROKEN = (BuildStatus.FAILED, BuildStatus.ERROR)
 
 
 class Trouble(Struct, frozen=True):
-    """One failure. `tail` leads from the repository's page to the details; copies have no `path`.
-    `time_ns` is 0 for a state that has no time.
+    """One failure. `tail` is the path from the repository's page to the details.
+
+    Replication failures have no `path`. `time_ns` is 0 for a state that has no time.
     """
 
     title: str

@@ -1,4 +1,4 @@
-"""Render a page below the head and the tabs of a repository, an organisation or an account."""
+"""Renderers for pages with the header and tabs of a repository, organisation or account."""
 
 from functools import partial
 
@@ -13,7 +13,7 @@ from sampan.hub.web.visit import Page, WebRequest
 
 REPOSITORY = "/r/{namespace}/{repository}"
 ORGANISATION_PAGE = "/u/{org_name}"
-# each tab's title by the end of its path; the first two are for everybody who sees the repository
+# Tab titles by path suffix. The first two are shown to everybody who can see the repository.
 _TABS = {
     "": "Overview",
     "/tags": "Tags",
@@ -28,7 +28,7 @@ _TABS = {
 def frame_repository(
     visit: WebRequest, connection: Connection, seen: Seen, tab: str
 ) -> partial[Page]:
-    """Return `visit.render` for a page of the repository; `tab` is the end of its tab's path."""
+    """Return `request.render` bound for a repository page; `tab` is the tab's path suffix."""
     return partial(
         visit.render,
         repository=seen.repository,
@@ -46,14 +46,14 @@ def frame_repository(
 def frame_organisation(
     visit: WebRequest, organisation: Organisation, tab: str, *, owns: bool = True
 ) -> partial[Page]:
-    """Return `visit.render` for a page of the organisation that only members see."""
+    """Return `request.render` bound for an organisation page that only members see."""
     return partial(
         visit.render, organisation=organisation, owner=organisation, role=True, owns=owns, tab=tab
     )
 
 
 def frame_owner(visit: WebRequest, connection: Connection, name: str, tab: str) -> partial[Page]:
-    """Return `visit.render` for an owner's page of an account or organisation."""
+    """Return `request.render` bound for an owner's page of an account or organisation."""
     organisation = organisations.find(connection, name)
     owner = organisation or users.get(connection, name)
     return partial(

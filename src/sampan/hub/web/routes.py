@@ -95,7 +95,7 @@ class Once:
     async def send(
         self, who: str, request: web.Request, view: Callable[[], Awaitable[web.StreamResponse]]
     ) -> web.StreamResponse:
-        """Run `view`, or repeat its answer if the browser `who` has just sent the same form."""
+        """Run `view`, or replay its response if this browser has just sent the same form."""
         mine = _Sent(request.path, await request.read())
         last = self._last.get(who)
         if last is not None and (last.path, last.body) == (mine.path, mine.body):
@@ -114,7 +114,7 @@ class Once:
             asyncio.get_running_loop().call_later(KEEP_S, self._forget, who, mine)
 
     def _forget(self, who: str, sent: _Sent) -> None:
-        """Drop the remembered form of the browser `who`, unless a newer one replaced it."""
+        """Drop the browser's remembered submission, unless a newer one replaced it."""
         if self._last.get(who) is sent:
             del self._last[who]
 
@@ -138,7 +138,7 @@ class Site:
     def routes(self) -> list[web.RouteDef]:
         routes = [web.get("/static/{name}", partial(send_static, "sampan.hub.web"))]
         for method, path, view in self._views:
-            routes.append(web.route(method, path, partial(self._run, view)))  # GET brings HEAD
+            routes.append(web.route(method, path, partial(self._run, view)))  # GET also adds HEAD
         return routes
 
     async def not_found(self, request: web.Request) -> web.StreamResponse:
@@ -164,7 +164,7 @@ class Site:
         except web.HTTPException:
             raise
         except ConnectionError:
-            return web.Response(status=400)  # the browser went away: nobody reads it
+            return web.Response(status=400)  # the browser has disconnected
         except Exception:
             log.exception("request failed what=%s %s", request.method, request.path)
             return _render_error(visit, Internal("internal error; see the hub's log for details"))

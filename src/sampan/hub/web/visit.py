@@ -76,7 +76,7 @@ SiteRoute = tuple[str, str, View]
 
 
 class WebRequest(HubRequest):
-    """A browser request from `open_visit`. `done` adds cookies and headers to the response."""
+    """A browser request from `open_visit`. `finalize` adds cookies and headers to the response."""
 
     def __init__(
         self, request: web.Request, services: HubServices, pages: Pages, *, account: Account | None
@@ -153,16 +153,20 @@ class WebRequest(HubRequest):
         return Answer(given) if given in set(Answer) else Answer.ASK
 
     async def show(self, view: View, **values: Any) -> Reply:
-        """Run a view that only reads, as a part of another one."""
+        """Run a read-only view from within another view."""
         reply: Reply = await self.run(partial(view, **values), writes=False)
         return reply
 
     def refuse(self, error: SampanError, *, field: str = "", status: int = 400) -> None:
-        """Have the page show the error as `wrong` at `field_name`, and the form as `given`."""
+        """Make the rendered page show the error at `field`, refill the form, and use `status`.
+
+        Templates receive the message as "wrong", the field as "field_name" and the input as
+        "given".
+        """
         self._refusal = error, field or getattr(error, "field", "name"), status
 
     def render(self, template: str, **values: Any) -> Page:
-        """Return a Page that `finish` renders later, outside the transaction."""
+        """Return a Page that `render_response` renders later, outside the transaction."""
         return Page(self, template, values)
 
     def finish(self, page: Page) -> web.Response:
@@ -265,7 +269,7 @@ def refilling(
 
 
 async def open_visit(request: web.Request, services: HubServices, pages: Pages) -> WebRequest:
-    """Wrap a browser's request, with the account that its session cookie stands for."""
+    """Wrap a request with its session's account, and record that account as the audit actor."""
     session_id = request.cookies.get(SESSION, "")
     account = None
     if session_id:

@@ -30,7 +30,7 @@ CONFIG = "config"
 _ANY_OWNER = "[safe]\n\tdirectory = *\n"
 SSH_PORT = 22
 SILENCE_S = 60  # git server inactivity timeout, after which a build frees its slot
-_DEPTH_MOST = 4  # of submodules in submodules
+_DEPTH_MOST = 4  # levels of nesting
 _SUBMODULES_MOST = 50
 
 
@@ -92,7 +92,10 @@ class Checkout(Collaborator, kw_only=True):
         return CheckedOutTree(tree, commit)
 
     async def _make_git(self, remote: GitRemote, folder: Path, scratch: Path, key: str) -> Git:
-        """Prepare a git that can reach this remote and nothing else."""
+        """Return a git runner that can reach only this remote, and write its home in `scratch`.
+
+        Raises AddressRefused or HostUnknown.
+        """
         home = scratch / "home"
         await self.workers.run(_prepare, home, key)
         settings = ["http.followRedirects=false", "http.proxy="]
@@ -200,5 +203,5 @@ def _remove_git_folders(tree: Path) -> None:
         if ".git" in names:
             shutil.rmtree(Path(folder, ".git"))
             names.remove(".git")
-        if ".git" in files:  # a submodule's, which only says where its repository is
+        if ".git" in files:  # a submodule's gitfile, which points to its repository
             Path(folder, ".git").unlink()

@@ -82,11 +82,11 @@ def _walk(root: Path, rules: IgnoreRules, dockerfile: str) -> Iterator[Path]:
 
 
 def _give_to_root(member: tarfile.TarInfo) -> tarfile.TarInfo | None:
-    """Make the member root's and readable by all; return None for a device or FIFO."""
+    """Make the member root-owned and world-readable; return None for a device or FIFO."""
     if not (member.isfile() or member.isdir() or member.issym() or member.islnk()):
         return None
     member.uid = member.gid = 0
     member.uname = member.gname = ""
-    # Git knows only these two modes; the umask of the hub has left only their owner's part.
+    # Git knows only these two modes; the hub's umask has left only the owner's bits.
     member.mode |= 0o755 if member.mode & stat.S_IXUSR else 0o644
     return member

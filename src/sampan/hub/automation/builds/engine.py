@@ -4,7 +4,7 @@
                                                     (ca.pem, cert.pem, key.pem, as DOCKER_CERT_PATH)
 
 Responses are streams of newline-delimited JSON. When the caller is cancelled the connection is
-closed, which makes the engine end the build.
+closed, which makes the engine abort the build.
 """
 
 import base64
@@ -28,7 +28,7 @@ _LINE_BYTES = 4 << 20
 _CONNECT_S = 20.0
 _TLS_PORT = 2376
 _PLAIN_PORT = 2375
-CACHE_SPACE = "BUILDKIT_CACHE_MOUNT_NS"  # BuildKit's name for it; Docker's own builder ignores it
+CACHE_SPACE = "BUILDKIT_CACHE_MOUNT_NS"  # Docker's classic builder ignores it
 
 
 class EngineUnreachable(Unavailable):
@@ -136,7 +136,7 @@ class Engine:
         )
 
     async def _ask(self, method: str, path: str, query: Mapping[str, str]) -> bytes:
-        """Send a request to the engine's API, and return the answer's body."""
+        """Send a request to the engine's API, and return the response body."""
         try:
             async with (
                 self._open_session() as session,
@@ -151,7 +151,7 @@ class Engine:
     async def _stream(
         self, path: str, query: Mapping[str, str], headers: Mapping[str, str], body: Path | None
     ) -> AsyncIterator[dict[str, Any]]:
-        """POST the file `body`, if any, to the engine, and yield the answer's JSON lines."""
+        """POST the file `body`, if any, to the engine, and yield the response's JSON lines."""
         try:
             async with self._open_session() as session:
                 with _open_body(body) as source:

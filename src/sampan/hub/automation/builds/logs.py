@@ -2,7 +2,7 @@
 
     <root>/builds/ID.log     text; at most `MOST_BYTES`, then a line that says so
 
-Written at least twice a second, read in pieces. Escape sequences are stripped, so that a log is
+Written at least twice a second, read in chunks. Escape sequences are stripped, so that a log is
 plain text wherever it is shown.
 """
 
@@ -23,7 +23,7 @@ _NOT_TEXT = re.compile(
 
 
 class BuildLogs:
-    """The build log directory. All methods but `writer` block."""
+    """The build log directory. Reading, listing and removing block."""
 
     def __init__(self, folder: Path, workers: Workers) -> None:
         self._folder = folder
@@ -53,7 +53,7 @@ class BuildLogs:
 
 
 class LogWriter:
-    """Buffers one task's output for a log; another task calls `flush` now and then."""
+    """Buffers one task's output for a log; another task calls `flush` periodically."""
 
     def __init__(self, path: Path, workers: Workers) -> None:
         self._path = path

@@ -42,7 +42,7 @@ def enqueue_matching(
 ) -> list[int]:
     """Queue a build for each automatic rule that matches the ref, and return the ids.
 
-    A poll leaves out commits that somebody has built since the last one.
+    A poll skips a commit if the tag's newest build already has it.
     """
     rules = [rule for rule in sources.list_rules(connection, repository_id) if rule.autobuild]
     return [
@@ -62,7 +62,7 @@ class Poller(Collaborator):
     clock_ns: Callable[[], int] = time.time_ns
     _places: asyncio.Semaphore = field(default_factory=lambda: asyncio.Semaphore(AT_ONCE))
     _hosts: WeakValueDictionary[str, asyncio.Semaphore] = field(default_factory=WeakValueDictionary)
-    _busy: set[int] = field(default_factory=set)  # ids of repositories
+    _busy: set[int] = field(default_factory=set)  # repository IDs
 
     async def run(self) -> None:
         """Poll each source in its own task when it becomes due, until cancelled."""
@@ -83,7 +83,7 @@ class Poller(Collaborator):
         """Poll the source, log any failure, and mark the source as no longer busy."""
         try:
             await self._poll(source)
-        except Exception:  # the boundary of the task: the source stays due
+        except Exception:  # keep the task group alive: the source remains due
             log.exception("poll not recorded repository=%s", source.repository_id)
         finally:
             self._busy.discard(source.repository_id)

@@ -23,7 +23,7 @@ from sampan.hub.automation.schema import builds
 from sampan.hub.db.rows import get_record, has_rows, list_page, make_record
 
 ATTEMPTS = 3
-KEPT = 100  # ended builds per repository
+KEPT = 100  # finished builds per repository
 _REASON_MOST = 1024  # keep the tail, where programs report the error; the log has the full text
 
 
@@ -171,7 +171,9 @@ def has_pending(connection: Connection) -> bool:
 
 
 def recover(connection: Connection) -> list[AutomatedBuild]:
-    """Requeue or end the builds that ran when the hub stopped; return the requeued ones."""
+    """Requeue or finish the builds that were running when the hub stopped; return the requeued
+    ones.
+    """
     again = []
     for row in connection.execute(select(builds).filter_by(state=BuildStatus.RUNNING)).all():
         build = make_record(AutomatedBuild, row)
@@ -197,7 +199,7 @@ def _set(connection: Connection, build_id: int, **values: object) -> None:
 def finish(
     connection: Connection, build_id: int, state: BuildStatus, reason: str = "", *, digest: str = ""
 ) -> None:
-    """Record a build's end, unless it has ended already."""
+    """Record a build's final state, unless it has already finished."""
     connection.execute(
         update(builds)
         .where(builds.c.id == build_id, builds.c.state.in_(OPEN))

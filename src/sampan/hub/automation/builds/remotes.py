@@ -53,7 +53,7 @@ def parse_remote(text: str, folders: Sequence[Path] = ()) -> GitRemote:
     except ValueError as error:
         raise BadSourceUrl(f"the source isn't a URL: {error}") from error
     if parts.scheme == "file":
-        if parts.netloc or parts.query or parts.fragment:  # git takes all of them for the path
+        if parts.netloc or parts.query or parts.fragment:  # git would treat these as path text
             raise BadSourceUrl("a file URL must have the form file:///path")
         place = _resolve_within(unquote(parts.path), folders)
         return GitRemote(f"file://{quote(place)}", "file", path=place)

@@ -72,7 +72,7 @@ def parse_ref(full: str) -> SourceRef | None:
     """Parse refs/heads/NAME or refs/tags/NAME; return None for other refs."""
     for kind, prefix in _REF.items():
         name = full.removeprefix(prefix)
-        if full.startswith(prefix) and name and name.isprintable():  # logs show it
+        if full.startswith(prefix) and name and name.isprintable():  # the name is written to logs
             return SourceRef(kind, name)
     return None
 

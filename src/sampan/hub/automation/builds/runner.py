@@ -98,15 +98,15 @@ class BuildRunner(Collaborator):
             tasks.create_task(self._run(build))
 
     async def _run(self, build: AutomatedBuild) -> None:
-        """Run a claimed build and record its end, unless the hub's shutdown interrupts it."""
+        """Run a claimed build and record its outcome, unless the hub's shutdown interrupts it."""
         log.info(fields("build started", build=build.id, tag=build.tag, attempt=build.attempts))
         ending = Ending(BuildStatus.CANCELLED, "cancelled")
         try:
-            if build.id in self._cancelled:  # between the claim and this line
+            if build.id in self._cancelled:  # cancelled since it was claimed
                 return
             self._running[build.id] = asyncio.current_task()
             ending = await self.work.run(build)
-        except Exception:  # the boundary of a build
+        except Exception:  # one failing build must not stop the runner
             log.exception("build broke build=%s", build.id)
             ending = Ending(BuildStatus.ERROR, "internal error; see the hub's log for details")
         finally:

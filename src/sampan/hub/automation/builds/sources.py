@@ -62,10 +62,11 @@ class NoSource(NotFound):
 def link(
     connection: Connection, repository_id: int, remote: GitRemote, *, who: str, sealer: SecretSealer
 ) -> GitBuildSource:
-    """Link a source or change its address; rules, arguments and the trigger stay as they are.
+    """Link a source or change its URL, keeping existing rules, arguments and trigger.
 
-    Builds then have the rights of `who`. Giving the same address again takes the source over only
-    from an account that has lost its rights.
+    A new source gets the default rule, and an ssh source gets a deploy key. Builds then have the
+    rights of `holder`. Linking the same URL again takes the source over only from an account that
+    has lost its rights.
     """
     held = find(connection, repository_id)
     if held is None:
@@ -145,7 +146,7 @@ def list_rules(connection: Connection, repository_id: int) -> list[BuildRule]:
 
 
 def set_rules(connection: Connection, repository_id: int, rules: Sequence[BuildRule]) -> None:
-    """Replace all rules of the source, in this order. Raises BadBuildRule."""
+    """Replace the source's ordered rules and write an audit entry. Raises BadBuildRule."""
     if len(rules) > RULES_MOST:
         raise BadBuildRule(f"a source has at most {RULES_MOST} rules")
     checked = [check_rule(rule) for rule in rules]
@@ -200,9 +201,9 @@ def read_arguments(source: GitBuildSource, sealer: SecretSealer) -> dict[str, st
 
 
 def list_due(connection: Connection, now_ns: int) -> list[GitBuildSource]:
-    """Return the sources whose time to be polled has come."""
+    """Return the sources that are due to be polled."""
     due_ns = build_sources.c.polled_ns + build_sources.c.poll_s * 10**9
-    is_due = (due_ns <= now_ns) | (build_sources.c.polled_ns > now_ns + LOOK_NS)  # a wrong clock
+    is_due = (due_ns <= now_ns) | (build_sources.c.polled_ns > now_ns + LOOK_NS)  # the clock moved
     query = select(build_sources).where(build_sources.c.poll_s > 0, is_due)
     return list_records(connection, GitBuildSource, query)
 

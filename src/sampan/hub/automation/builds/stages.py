@@ -15,7 +15,7 @@ _IMAGE = re.compile(r" ---> ([0-9a-f]{12})\n?")
 
 
 class StageImages:
-    """Collects the images; `see` must get every message, in order."""
+    """Collects the images; `feed` must get every message, in order."""
 
     def __init__(self) -> None:
         self._found: list[str] = []
@@ -25,7 +25,8 @@ class StageImages:
 
     @property
     def found(self) -> tuple[str, ...]:
-        """The images of all stages but the last, once the build has succeeded."""
+        """The images of all stages but the last, after success; empty if steps were inconsistent.
+        """
         return tuple(self._found) if self._is_sound else ()
 
     def see(self, text: str) -> None:

@@ -61,7 +61,7 @@ def read_trigger(headers: Mapping[str, str], body: bytes, secret: str) -> list[P
 
 
 def _is_proven(kind: str, headers: Mapping[str, str], body: bytes, secret: str) -> bool:
-    """Check a git webhook's signature or token; `kind` is its event header's name."""
+    """Check a git webhook's signature or token; `event_header` identifies the server."""
     if not kind:
         return False
     if kind == "X-Gitlab-Event":

@@ -6,11 +6,11 @@ Builds of all accounts share one engine. Each sees what the account that linked 
 at that moment, and steps and cache directories that its own builds left there (engine.py says how).
 The engine has the image by its repository's name only while it is pushed. Only the cache remains:
 
-    builds.invalid/HASH     the last result of one account, repository and Dockerfile, and with a
-                            tag of its number each stage on the way there. No registry can have
-                            this name (RFC 6761), so no Dockerfile can reference it
+    builds.invalid/HASH     the last result of one account, repository and Dockerfile, and each
+                            earlier stage under a numbered tag. No registry can have this name
+                            (RFC 6761), so no Dockerfile can reference it
 
-Failures are returned as an Ending with a reason, not raised. `failed` means a problem in the
+Failures are returned as an outcome with a reason, not raised. `failed` means a problem in the
 repository (Dockerfile, rules); `error` means an external problem (source or engine unreachable).
 Cancelling the task stops git and the engine's build. The scratch directory is always removed.
 """
@@ -64,7 +64,7 @@ PUSHES = 3
 
 
 class BuildTokens(Struct, frozen=True):
-    """Signs the registry tokens that the engine uses for a build, valid for `life_s`."""
+    """Signs the registry tokens that the engine uses for a build, valid for `ttl_s`."""
 
     signer: Signer
 
@@ -104,7 +104,7 @@ class BuildWork(Collaborator, kw_only=True):
     """Carries out builds, several at once. `registry` is the hub as the engine reaches it."""
 
     registry: str
-    registry_names: frozenset[str]  # for which a build may pull with its account's rights
+    registry_names: frozenset[str]  # hosts from which a build pulls with its holder's rights
     scratch: Path
     limit_s: int
     database: HubDatabase
@@ -130,7 +130,7 @@ class BuildWork(Collaborator, kw_only=True):
         return ending
 
     async def _try_build(self, build: AutomatedBuild, out: LogWriter) -> Ending:
-        """Run the build within its time limit, and turn any failure into its ending."""
+        """Run the build within its time limit, and turn any failure into an outcome."""
         try:
             async with asyncio.timeout(self.limit_s):
                 digest = await self._build(build, out)
@@ -222,7 +222,7 @@ class BuildWork(Collaborator, kw_only=True):
         return str(aux["ID"])
 
     async def _keep(self, stages: Sequence[str], cache: str) -> None:
-        """Tag the images of the stages, so that the next build can reuse their steps."""
+        """Tag the stages' images so that the next build can reuse their steps. Logs failures."""
         try:
             for number, image in enumerate(stages):
                 await self.engine.tag(image, cache, f"stage-{number}")
@@ -230,7 +230,7 @@ class BuildWork(Collaborator, kw_only=True):
             log.info(fields("stages of a build not kept", cache=cache, reason=error.message))
 
     def _name_cache_space(self, permit: _Permit) -> str:
-        """Name the account's own cache; a later account of the same name gets another."""
+        """Return the holder's cache namespace; a later account of the same name gets another."""
         account = permit.caller.account
         return _hash(self.registry, permit.caller.name, account and account.created_ns)
 
@@ -241,7 +241,10 @@ class BuildWork(Collaborator, kw_only=True):
         return f"{CACHE_HOST}/{_hash(self._name_cache_space(permit), *made, *place)}"
 
     async def _push(self, build: AutomatedBuild, image: str, out: LogWriter) -> str:
-        """Push the built image to the hub under the build's tag, and return its digest."""
+        """Push the image under the build's tag, untag it in the engine, and return its digest.
+
+        Raises BuildFailed, HolderLostAccess, or TimeoutError after PUSH_TIMEOUT_S.
+        """
         permit = await self._check_rights(build)
         host = self.registry
         name = f"{host}/{permit.repository.path}"

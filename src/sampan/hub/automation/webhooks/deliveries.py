@@ -39,9 +39,9 @@ from sampan.lib.concurrency.clock import is_ahead
 PENDING = "pending"
 DELIVERED = "delivered"
 FAILED = "failed"
-KEPT = 200  # ended deliveries per webhook
+KEPT = 200  # finished deliveries per webhook
 EVENTS_AT_ONCE = 200
-WAITING_MOST = 1000  # looked at in one round
+WAITING_MOST = 1000  # fetched per dispatch round
 _INTERRUPTED = "interrupted when the hub was stopped"
 
 
@@ -210,7 +210,7 @@ def find_next_due_ns(connection: Connection) -> int | None:
 
 
 def bring_forward(connection: Connection, latest_ns: int, now_ns: int) -> None:
-    """Make the deliveries due that a wrong clock has planned for after `latest_ns`."""
+    """Make deliveries due now if a wrong clock scheduled them for after `latest_ns`."""
     planned = update(webhook_deliveries).where(webhook_deliveries.c.next_try_ns > latest_ns)
     connection.execute(planned.values(next_try_ns=now_ns))
 

@@ -36,7 +36,7 @@ LOOK_EVERY_S = 1.0
 
 
 class WebhookDispatcher(Collaborator, kw_only=True):
-    """Sends due deliveries. `clock_ns` is Unix time, `chance` a random number from 0 to 1."""
+    """Sends due deliveries. `clock_ns` is Unix time, `random_fraction` is from 0 to 1."""
 
     database: HubDatabase
     sealer: SecretSealer
@@ -47,7 +47,7 @@ class WebhookDispatcher(Collaborator, kw_only=True):
     chance: Callable[[], float] = random.random
     _wake: asyncio.Event = field(default_factory=asyncio.Event)
     _busy: dict[str, DueDelivery] = field(default_factory=dict)  # deliveries being sent
-    _next_ns: int | None = 0  # when something is due; None: nothing waits
+    _next_ns: int | None = 0  # when something is due; None if nothing is pending
 
     def wake(self) -> None:
         """Look for due deliveries now. Call it on the event loop."""

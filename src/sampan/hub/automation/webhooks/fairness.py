@@ -29,13 +29,13 @@ class RetrySchedule(Struct, frozen=True):
     jitter: float = 0.2
 
     def pause_ns(self, attempt: int, chance: float) -> int:
-        """Return the pause after attempt number `attempt`; `chance` is from 0 to 1."""
+        """Return the delay after attempt number `attempt`; `chance` is from 0 to 1."""
         pause_s = min(self.longest_s, self.first_s * 2.0 ** min(attempt - 1, 40))
         return int(pause_s * (1 + self.jitter * (2 * chance - 1)) * NANOS)
 
 
 class DueDelivery(Struct, frozen=True):
-    """A delivery that is due, or under way; `owner_id` is the repository's namespace."""
+    """A delivery that is due, or in flight; `owner_id` is the repository's namespace."""
 
     id: str
     host: str

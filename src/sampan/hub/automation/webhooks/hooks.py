@@ -153,6 +153,6 @@ def renew_secret(connection: Connection, webhook: Webhook, sealer: SecretSealer)
 
 
 def remove(connection: Connection, webhook: Webhook) -> None:
-    """Delete a webhook with all its deliveries, also waiting ones."""
+    """Delete a webhook with all its deliveries, even pending ones, and write an audit entry."""
     _note(connection, webhook.repository_id, webhook.name, "removed")
     connection.execute(delete(webhooks).filter_by(id=webhook.id))

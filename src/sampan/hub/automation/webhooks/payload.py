@@ -1,7 +1,7 @@
 """A webhook's request: Docker Hub's payload, and its headers. Pure.
 
 X-Hub-Event          push, or test (the button)
-X-Hub-Delivery       the delivery's id: the same for every retry, so receivers can tell repeats
+X-Hub-Delivery       the delivery's id: the same for every retry, so receivers can deduplicate
 X-Hub-Signature-256  sha256=HMAC of the body with the webhook's secret, as GitHub writes it
 """
 

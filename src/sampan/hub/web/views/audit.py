@@ -23,7 +23,7 @@ def _read_day_ns(given: str) -> int:
         day = datetime.strptime(given, "%Y-%m-%d").replace(tzinfo=UTC)
     except ValueError as error:
         raise InvalidArgument(f"{given!r} is not a date: use the format 2026-01-31") from error
-    return min(max(int(day.timestamp()) * 10**9, 1), 1 << 62)  # within the database's numbers
+    return min(max(int(day.timestamp()) * 10**9, 1), 1 << 62)  # within the database's integers
 
 
 def _read_filter(visit: WebRequest, namespace: str | None) -> AuditFilter:

@@ -45,7 +45,7 @@ def read_rules(form: Mapping[str, str]) -> list[BuildRule]:
 
 
 def show(visit: WebRequest, connection: Connection) -> Reply:
-    """Render the build settings; a refused form keeps its rules or arguments."""
+    """Render the build settings; a rejected form keeps its rules or arguments."""
     seen = visit.demand(connection)
     sealer = visit.services.automation.sealer
     source = sources.get(connection, seen.repository.id)

@@ -24,7 +24,7 @@ BUILDS_PER_PAGE = 20
 
 
 def format_duration(build: AutomatedBuild) -> str:
-    """Format a build's duration like `1 min 12 s`; empty while it hasn't ended."""
+    """Format a build's duration like `1 min 12 s`; empty until it has finished."""
     if build.started_ns is None or build.finished_ns is None:
         return ""
     seconds = max(0, build.finished_ns - build.started_ns) // NANOS
@@ -91,7 +91,7 @@ async def show(visit: WebRequest) -> Reply:
 
 
 async def _describe_end(visit: WebRequest) -> str:
-    """Return the HTML note about the build's end, or "". Raises Gone if the right is lost."""
+    """Return the build's result as HTML, or "" while it runs. Raises LogAccessLost."""
     try:
         _, build = await visit.read(lambda c: _get_build(visit.again(c), c))
     except (SignInNeeded, RepositoryNotFound, MissingRight, BuildNotFound) as error:

@@ -156,7 +156,7 @@ class CompanyPages:
         return visit.render("signed_out.html", url=url)
 
     async def end_sessions(self, visit: WebRequest) -> Reply:
-        """End the sessions that the provider's back-channel logout token names."""
+        """Revoke the sessions that the provider's back-channel logout token names."""
         given = await visit.request.post()
         try:
             left = await self._provider.read_farewell(str(given.get("logout_token", "")))

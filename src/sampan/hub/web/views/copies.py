@@ -35,7 +35,7 @@ def add(visit: WebRequest, connection: Connection) -> Reply:
 
 
 def change(visit: WebRequest, connection: Connection) -> Reply:
-    """Start or remove the copy that the form names."""
+    """Start or remove the replication rule that the form names."""
     visit.administrator()
     work = rules.remove if visit.form["do"] == "remove" else rules.run_now
     work(connection, visit.form["name"])

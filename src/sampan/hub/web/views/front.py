@@ -25,7 +25,7 @@ def _list(
     find: Callable[..., catalog.RepositoryPage],
     words: str,
 ) -> dict[str, Any]:
-    """Return the template's values for the page and the order of a list that the query asks for."""
+    """Return the template's values for the requested page and ordering of a repository list."""
     asked = visit.part(_PER_PAGE)
     order = visit.query("sort")
     order = order if order in catalog.ORDERINGS else catalog.BEST

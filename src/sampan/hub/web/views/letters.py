@@ -20,7 +20,7 @@ async def show_forgot(visit: WebRequest) -> Reply:
 
 
 async def send_reset_link(visit: WebRequest) -> Reply:
-    """Email a link for a new password; the answer doesn't reveal whether the account exists."""
+    """Email a link for a new password; the response doesn't reveal whether the account exists."""
     post = visit.services.post
     given = visit.form["name"].lower()
     if not post.is_on:
@@ -33,7 +33,7 @@ async def send_reset_link(visit: WebRequest) -> Reply:
 
 
 def _write_letters(connection: Connection, writer: LetterWriter, given: str) -> list[Letter]:
-    """Write password-reset emails for the accounts with the name or address `given`."""
+    """Create reset links and compose emails for the accounts with this name or address."""
     if "@" in given:
         accounts = users.list_by_email(connection, given)
     else:
@@ -49,7 +49,7 @@ def _write_letters(connection: Connection, writer: LetterWriter, given: str) -> 
 
 
 def _write_letter(connection: Connection, writer: LetterWriter, account: Account) -> Letter:
-    """Write the account's password-reset email, or one that points to the company's sign-in."""
+    """Create a reset link and compose its email; an SSO account gets a notice instead."""
     if account.password_hash is None and (account.by_ldap or account.by_oidc):
         return writer.company_password(account)
     secret = links.create_for(connection, links.PASSWORD, account)

@@ -34,7 +34,7 @@ async def stream_log(
 ) -> web.StreamResponse:
     """Send a page whose log grows until the build ends, or is idle after LONGEST_S.
 
-    `ended` returns the HTML for the page's end, or "" while there is none, and may raise Gone.
+    `get_result` returns the result as HTML, or "" while the build runs. It may raise LogAccessLost.
     """
     before, _, rest = (rendered.text or "").partition(LOG_MARK)
     middle, _, after = rest.partition(END_MARK)

@@ -13,7 +13,10 @@ from sampan.hub.web.visit import SESSION, Reply, WebRequest, keep_local_path
 
 
 async def ask_to_confirm(visit: WebRequest, account: Account) -> None:
-    """Email the account a link that confirms its address, if the hub sends mail."""
+    """Email the account a link that confirms its address, if email is configured.
+
+    Raises TooManyAttempts if the account has triggered too many emails.
+    """
     post = visit.services.post
     if post.is_on:
         post.count_caused(account.name)
@@ -43,7 +46,7 @@ async def log_in(visit: WebRequest) -> Reply:
 
 
 def refuse(visit: WebRequest, page: str, error: SampanError, **values: str) -> Reply:
-    """Show a form for signing in again, with the error and the status that fits it."""
+    """Re-render a sign-in form with the error and a matching HTTP status."""
     status = 503 if isinstance(error, Unavailable) else 401
     visit.refuse(error, status=429 if isinstance(error, TooManyAttempts) else status)
     return visit.render(page, **values)

@@ -1,4 +1,4 @@
-"""Making repositories, changing their settings, removing them and their tags."""
+"""Pages that create, configure and delete repositories, and delete tags."""
 
 from sqlalchemy import Connection
 

@@ -17,9 +17,9 @@ _NO_PREVIEW = {"decisions": None, "seen_rule": "", "fitting": None}
 
 
 def _read_rule(form: FormFields) -> tuple[Retention | None, str]:
-    """Return the form's rule (None: remove it), and its mark if it needs a preview before saving.
+    """Return the form's rule (None: remove it), and a token if it needs a preview first.
 
-    A preview puts the mark into its form. Raises BadTagRule, BadTagPattern.
+    The preview page puts the token into its form. Raises BadTagRule, BadTagPattern.
     """
     if form["action"] == "remove":
         return None, ""

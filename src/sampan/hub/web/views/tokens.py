@@ -37,7 +37,7 @@ def _parse_scope(text: str) -> TokenScope:
 
 
 def show(visit: WebRequest, connection: Connection, made: str = "") -> Reply:
-    """Render the user's access tokens; `made` is a new token's value, which no later page shows."""
+    """Render the user's access tokens; `new_token` is a value that no later page shows."""
     tokens, _, _ = access_tokens.list_tokens(connection, visit.account().id, limit=500)
     render = partial(visit.render, now_ns=time.time_ns(), scopes=SCOPES, lives=LIVES)
     return render("tokens.html", tab="tokens", tokens=tokens, made=made)

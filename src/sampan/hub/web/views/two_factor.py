@@ -23,7 +23,7 @@ def draw_code(secret: str, *, name: str, host: str) -> str:
 
 
 def show(visit: WebRequest, connection: Connection, made: Sequence[str] = ()) -> Reply:
-    """Render the settings, with the new recovery codes in `made`."""
+    """Render the settings, with any new `recovery_codes`."""
     left = two_factor.count_recovery_codes(connection, visit.account().id)
     return visit.render("codes.html", tab="codes", left=left, made=made, secret="")
 
@@ -57,7 +57,10 @@ async def turn_on(visit: WebRequest) -> Reply:
 
 @refilling(show, WrongCode, TooManyAttempts)
 async def change(visit: WebRequest) -> Reply:
-    """Renew the recovery codes or turn codes off; both need a current code."""
+    """Renew the recovery codes or disable two-factor authentication; both need a valid code.
+
+    Disabling replaces all of the account's sessions with a new session.
+    """
     account = visit.account()
     step = visit.services.second_step
     await visit.services.workers.run(step.check_code, account, visit.form["code"], visit.address)

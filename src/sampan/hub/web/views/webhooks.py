@@ -20,7 +20,7 @@ DELIVERIES_PER_PAGE = 20
 def show_all(
     visit: WebRequest, connection: Connection, made: Webhook | None = None, secret: str = ""
 ) -> Reply:
-    """Render the repository's webhooks, with the `secret` of one that was just `made`."""
+    """Render the repository's webhooks, with the `secret` of one that was just `created`."""
     seen = visit.demand(connection)
     listed = hooks.list_webhooks(connection, seen.repository.id)
     sent = [deliveries.list_deliveries(connection, webhook.id, limit=1)[0] for webhook in listed]
