@@ -49,7 +49,7 @@ class Client:
         self.endpoint = endpoint
         self.version = version
         self.engine = ""  # the Server header of the last response
-        self._engine_headers: dict[str, str] | None = None  # of the first response
+        self._engine_headers: dict[str, str] | None = None  # from the first response
         self._prefix = endpoint.prefix + (f"/v{version}" if version else "")
         self._headers = {"Host": endpoint.http_host, "User-Agent": "Sampan-Client/0.1"}
         self._headers.update(headers or {})
@@ -71,8 +71,9 @@ class Client:
         Raises EngineError for status 400 or higher, EmptyName for an empty object name in `path`,
         and Unavailable if the connection fails.
 
-        `meanwhile` is called while the engine works. Any status but `expect` raises UpgradeRefused.
-        `via` is a connection to use, which stays open after the body.
+        `while_waiting` is called before the response is read. If `expected_status` is set, any
+        other status raises UpgradeRefused. `connection` is used instead of a new one, and remains
+        open after the body.
         """
         noun, slash, rest = path[1:].partition("/")
         if slash and (not rest or rest.startswith("/")):
@@ -119,7 +120,7 @@ class Client:
         return None
 
     def has(self, feature: str) -> bool:
-        """Return whether the engine has a feature of `lib.features`; ping it if need be."""
+        """Return whether the engine has a feature of `lib.features`; ping it if not known yet."""
         from contextlib import suppress
 
         from sampan.lib.features import read_features
@@ -148,7 +149,7 @@ class Client:
             return None
 
     def post(self, path: str, query: Query = (), body: object = None) -> Any:
-        """Post `body` as JSON (None: no body), and return the decoded answer, or None if empty."""
+        """Post `body` as JSON (None: no body), and return the decoded response, or None."""
         answer = self.post_raw(path, query, body).read()
         return decode(answer) if answer.strip() else None
 

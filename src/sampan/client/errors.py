@@ -48,7 +48,7 @@ class NotReachable(Unavailable):
 
 
 class SocketRefused(Unavailable):
-    """The socket is there, but this user may not open it."""
+    """The socket exists, but this user may not open it."""
 
     def __init__(self, address: str, reason: str) -> None:
         super().__init__(
@@ -84,7 +84,7 @@ class ConnectFailed(Unavailable):
 
 
 class UnusableFile(InvalidArgument):
-    """A file with TLS material is missing or garbled."""
+    """A file with TLS material is missing or malformed."""
 
     def __init__(self, path: str, reason: object) -> None:
         super().__init__(f"unable to resolve docker endpoint: open {path}: {reason}")

@@ -1,4 +1,4 @@
-"""One HTTP/1.1 request and its response on a stream of its own.
+"""One HTTP/1.1 request and its response on a dedicated stream.
 
 Only what an engine's API needs: fixed and chunked bodies both ways, bodies that end with the
 connection, and the switch to a raw stream (101). A connection serves one request, as a rule: on a
@@ -38,14 +38,14 @@ class SocketStream:
         self._shut_down(_socket.SHUT_WR)
 
     def abort(self) -> None:
-        """End both directions, so that a reader in another thread wakes up."""
+        """Shut down both directions, so that a reader in another thread wakes up."""
         self._shut_down(_socket.SHUT_RDWR)
 
     def _shut_down(self, directions: int) -> None:
         try:
             self._socket.shutdown(directions)
         except OSError:
-            return  # the other side has gone: nothing left to tell it
+            return  # the peer has already disconnected
 
     def close(self) -> None:
         self._socket.close()
@@ -124,7 +124,7 @@ class Response:
             raise ConnectFailed("reading the response", error) from error
 
     def _read_until(self, separator: bytes = b"\r\n", if_closed: str = "unexpected EOF") -> bytes:
-        """Return the bytes before the next `separator`, and drop that."""
+        """Return the bytes before the next `separator`, and consume both."""
         while separator not in self._buffer:
             if len(self._buffer) > _MAX_HEAD:
                 raise ConnectFailed("malformed HTTP response", "the header is too long")
@@ -175,7 +175,7 @@ class Response:
             yield data
 
     def read(self) -> bytes:
-        """Return the whole body. Closes the stream and raises as `chunks` does."""
+        """Return the whole body. Closes the stream and raises as `iter_chunks` does."""
         return b"".join(self.chunks())
 
     def take_stream(self) -> tuple[SocketStream, bytes]:

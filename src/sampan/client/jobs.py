@@ -16,7 +16,7 @@ from sampan.wire.buildkit.protobuf import Message
 def call_jobs(client: Client, method: str, request: Message, kind: type[Answer]) -> Answer:
     """Call a method, on a connection that speaks HTTP/2 from its first byte.
 
-    Raises Unsupported if the engine has no jobs, CallFailed, and SessionLost if it ends meanwhile.
+    Raises Unsupported if the engine has no jobs, CallFailed, and SessionLost if it disconnects.
     """
     responses: list[Answer] = []
     try:

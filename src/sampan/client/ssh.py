@@ -18,13 +18,13 @@ from sampan.client.errors import BadHost, ConnectFailed
 from sampan.client.exchange import SocketStream
 from sampan.client.ssh_tunnel import SshTunnel, ask_ssh
 
-# The user's shell there may be any; `exec` leaves one process to end with the connection.
+# The remote login shell may be any shell. `exec` leaves one process, which exits on disconnect.
 _REMOTE = (
     "if command -v sampan >/dev/null 2>&1; then exec sampan {host}system dial-stdio; "
     "else exec docker {host}system dial-stdio; fi"
 )
 _LOGINS_AT_ONCE = 6  # sshd begins to drop them at ten (MaxStartups)
-_TURN_S = 10  # maximum wait for a login slot, which is held until a possibly slow first response
+_TURN_S = 10  # a slot is held until the first response, which may be slow
 
 
 def parse_address(address: str) -> tuple[tuple[str, ...], str]:
@@ -63,7 +63,7 @@ class SshEngine:
         self._lock = threading.Lock()
         self._tunnel: SshTunnel | None = None
         self._may_tunnel = True
-        self._failure: ConnectFailed | None = None  # of the last login
+        self._failure: ConnectFailed | None = None  # the last login's error
         self._turns = threading.Semaphore(_LOGINS_AT_ONCE)
 
     def dial(self) -> SocketStream:
@@ -112,7 +112,7 @@ class SshStream(SocketStream):
     ) -> None:
         """Start the ssh process. Raises ConnectFailed.
 
-        `turns` is released as soon as the login is known to have finished.
+        `login_slots` is released as soon as the login is known to have finished.
         """
         self._turns = turns
         ours, theirs = _socket.socketpair()
@@ -132,7 +132,7 @@ class SshStream(SocketStream):
         self._heard = False
 
     def recv(self, size: int, /) -> bytes:
-        """Receive bytes. Raises ConnectFailed if ssh ends before it has delivered any."""
+        """Receive bytes. Raises ConnectFailed if ssh exits before any data was received."""
         try:
             data = self._socket.recv(size)
         except OSError:
@@ -146,7 +146,7 @@ class SshStream(SocketStream):
         return data
 
     def sendall(self, data: bytes, /) -> None:
-        """Send bytes. Raises ConnectFailed if ssh ends before it has delivered any."""
+        """Send bytes. Raises ConnectFailed if ssh exits before any data was received."""
         try:
             self._socket.sendall(data)
         except OSError as error:
@@ -155,7 +155,7 @@ class SshStream(SocketStream):
             raise self._explain() from error
 
     def _explain(self) -> ConnectFailed:
-        """Wait for ssh to end, and return its exit status as an error."""
+        """Wait for ssh to exit, and return its exit status as an error."""
         status = self._process.wait()
         return ConnectFailed(self._address, f"ssh exited with status {status}")
 

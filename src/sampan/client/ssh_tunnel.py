@@ -2,10 +2,10 @@
 
     ssh -M     logs in; its remote command names the engine's socket, and then waits
     ssh -O     adds the forwarding from a socket in a private directory to that one
-    sh         waits for our end, however it comes; ends the login and removes the directory
+    sh         waits until this process exits; then logs out and removes the directory
 
 So a command stays within sshd's limits, and the engine sees one process, as `undo` needs.
-Opening a connection takes ssh a round trip, so a few are kept open in advance.
+Opening a connection costs a round trip, so a few are kept open in advance.
 """
 
 import _socket
@@ -23,7 +23,7 @@ _ASK = "context inspect --format '{{.Endpoints.docker.Host}}' 2>/dev/null"
 _FIND_HOST = f"$(if command -v sampan >/dev/null 2>&1; then sampan {_ASK}; else docker {_ASK}; fi)"
 _PING = b"GET /_ping HTTP/1.1\r\nHost: docker\r\nConnection: close\r\n\r\n"
 _CLEAN_UP = 'read -r _; ssh -F /dev/null -S "$1/control" -O exit engine; rm -rf -- "$1"'
-_SPARE_CONNECTIONS = 4  # as many as Compose needs at once to look at a project
+_SPARE_CONNECTIONS = 4  # as many as Compose uses at once to inspect a project
 _LONGEST_FOLDER = 50  # a socket's path has about 100 bytes, and ssh needs some of them
 
 
@@ -84,14 +84,14 @@ class SshTunnel:
         assert self._login.stdin is not None
         assert self._login.stdout is not None
         with suppress(BrokenPipeError):
-            self._login.stdin.write(_PING)  # ends a key's forced `dial-stdio`, which would wait
+            self._login.stdin.write(_PING)  # a key's forced `dial-stdio` would wait forever
         for raw in self._login.stdout:
             line = os.fsdecode(raw).rstrip("\n")
             if line.startswith("HTTP/"):
                 return ""
             if _MARK in line:  # the account's start-up files may print something before
                 return line.partition(_MARK)[2]
-        if self._login.wait() == 255:  # ssh's own failure, which it has explained
+        if self._login.wait() == 255:  # ssh's own failure, which it has already printed
             raise ConnectFailed(self._address, "ssh exited with status 255")
         return ""
 

@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from typing import Protocol
 
     class TlsFiles(Protocol):
-        """Paths; `verify` checks the engine's certificate."""
+        """The paths of TLS files; `verify` checks the engine's certificate."""
 
         @property
         def ca(self) -> str: ...
@@ -56,7 +56,7 @@ class TlsStream(SocketStream):
     """A TLS connection.
 
     One thread may read while another writes. The TLS state is touched under `_lock`, which is never
-    held while waiting for the network: the engine may stop reading until we have read. `_sending`
+    held while waiting for the network: the engine may stop reading until we have read. `_send_lock`
     keeps records in their order on the wire.
     """
 
@@ -103,7 +103,7 @@ class TlsStream(SocketStream):
                 try:
                     return self._tls.read(size)
                 except ssl.SSLWantReadError:
-                    pass  # an answer to a key update goes out with the next data
+                    pass  # the reply to a key update is sent with the next data
                 except (ssl.SSLZeroReturnError, ssl.SSLEOFError):
                     return b""
             self._fill()
@@ -121,13 +121,13 @@ class TlsStream(SocketStream):
         with self._sending:
             with self._lock:
                 self._drain()
-                with suppress(ssl.SSLError):  # close_notify is made; the peer's comes later
+                with suppress(ssl.SSLError):  # queues close_notify; the peer's comes later
                     self._tls.unwrap()
                 records = self._outgoing.read()
             try:
                 self._socket.sendall(records)
             except OSError:
-                return  # the other side has gone: nothing left to tell it
+                return  # the peer has already disconnected
 
     def _drain(self) -> None:
         """Buffer pending plaintext, which OpenSSL would drop while looking for close_notify."""

@@ -1,7 +1,7 @@
 """Byte streams to an engine: unix sockets, TCP, TCP with TLS, a program's input and output (ssh).
 
-Built on `_socket` instead of `socket` (which loads `selectors` and `enum`): a listing command
-lives for some 20 ms.
+Built on `_socket` instead of `socket` (which loads `selectors` and `enum`): a list command takes
+only about 20 ms in total.
 """
 
 from __future__ import annotations

@@ -79,7 +79,7 @@ class EngineApi:
         return self.client.objects(response)
 
     def replace_container(self, container: str, body: Json) -> Iterator[Json]:
-        """Have the engine replace a container, and return the stream of its stages."""
+        """Ask the engine to replace a container, and return the stream of its stages."""
         path = f"/sampan/containers/{quote(container)}/replace"
         return self.client.objects(self.client.post_raw(path, body=body))
 

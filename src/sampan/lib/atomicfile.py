@@ -6,7 +6,7 @@ from pathlib import Path
 
 
 def write_all(descriptor: int, data: bytes | bytearray | memoryview, at: int | None = None) -> None:
-    """Write all of `data`, at offset `at` if given, retrying short writes (as on a full disk)."""
+    """Write all of `data`, at `offset` if given, retrying short writes (as on a full disk)."""
     rest = memoryview(data)
     while rest:
         if at is None:
@@ -24,7 +24,7 @@ def is_special_file(path: Path) -> bool:
 
 
 def write_atomic(path: Path, data: bytes, *, mode: int = 0o600, durable: bool = True) -> None:
-    """Replace `path` with `data`; after a crash it holds the old bytes or the new, never a part.
+    """Replace `path` with `data`; after a crash it holds the old bytes or the new, never a mix.
 
     `durable=False` skips the fsyncs, for files that are recreated after a restart.
     """

@@ -45,7 +45,7 @@ class BadSchedule(InvalidArgument):
 
 
 class CronSchedule(Struct, frozen=True):
-    """A parsed schedule. With `either`, a day fits by its number or its weekday (0 is Sunday)."""
+    """A parsed schedule. With `either`, a day matches by number or by weekday (0 is Sunday)."""
 
     minutes: frozenset[int]
     hours: frozenset[int]
@@ -56,7 +56,7 @@ class CronSchedule(Struct, frozen=True):
     zone: tzinfo
 
     def find_next_after(self, moment_ns: int) -> int | None:
-        """Return the first due time after that moment; None if there is none in eight years."""
+        """Return the first due time after `time_ns`; None if there is none in eight years."""
         moment_s = (moment_ns // NANOS // MINUTE_S + 1) * MINUTE_S
         end_s = moment_s + LONGEST_DAYS * 86400
         before = self._local(moment_s - MINUTE_S)

@@ -1,4 +1,4 @@
-"""Parse the labels of domains, such as `org.sampan.domain=shop.example.com[:PORT][/PATH]`.
+"""Parse domain labels, such as `org.sampan.domain=shop.example.com[:PORT][/PATH]`.
 
 Accepted values have no spaces, quotes or braces, so they cannot inject Caddyfile syntax.
 """

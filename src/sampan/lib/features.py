@@ -1,4 +1,4 @@
-"""The features of an engine beyond Docker's API, for which a client asks before it begins.
+"""Feature negotiation: the engine's extensions to Docker's API, which a client checks for first.
 
 An engine ignores unknown fields and parameters, so a newer client's command could behave
 differently on an older engine. Each response therefore lists the engine's features in a header, and

@@ -5,7 +5,7 @@ match. Patterns with few wildcards become regular expressions. The others run as
 per position, which advances one character at a time.
 
     elements   what one character must be, in order; position n is in front of element n
-    loops      `*` and `**` let a position stay: on all but "/", on everything
+    loops      `*` and `**` keep a position active: `*` except on "/", `**` always
     skips      `**/` is nothing at all, or anything that ends in "/"
 
 Callers such as builder/dockerfile/glob.py define the pattern syntax.
@@ -26,10 +26,10 @@ _STARS = frozenset({STAR, ANY, FOLDERS})
 
 
 def match_parts(parts: Sequence[str], *, below: bool = False) -> Matcher:
-    """Return a function that tells whether a whole name matches a pattern.
+    """Return a function that returns whether a whole name matches a pattern.
 
-    `parts` are regular expressions of one character each, and STAR, ANY and FOLDERS. With `below`,
-    names under a matching directory match too.
+    `parts` are regular expressions of one character each, and STAR, ANY and FOLDERS. With
+    `match_descendants`, names under a matching directory match too.
     """
     whole = re.compile("".join(parts) + (r"(?:/.*)?" if below else ""), re.DOTALL)
     if sum(part in _STARS for part in parts) <= _FEW_STARS:
@@ -42,7 +42,7 @@ def match_parts(parts: Sequence[str], *, below: bool = False) -> Matcher:
 
 @dataclass(slots=True)
 class Positions:
-    """A pattern as bit masks of positions. `moves` is filled for each character when first met."""
+    """A pattern as bit masks of positions. `transitions` is a cache by character."""
 
     elements: list[re.Pattern[str] | None] = field(default_factory=list)
     narrow: int = 0  # loops on all but "/"
@@ -65,7 +65,7 @@ class Positions:
             self.elements.append(re.compile(part, re.DOTALL))
 
     def match(self, name: str, *, below: bool) -> bool:
-        """Return whether the glob matches `name` or, with `below`, a directory above it."""
+        """Return whether the glob matches `name` or, with `match_descendants`, a parent."""
         accepting = 1 << len(self.elements)
         present = self._follow_skips(1)
         for char in name:

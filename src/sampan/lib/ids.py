@@ -1,4 +1,4 @@
-"""Random identifiers in Docker's shape: 64 hexadecimal digits, shown as the first 12."""
+"""Random identifiers in Docker's format: 64 hexadecimal digits, shown as the first 12."""
 
 import secrets
 from typing import NewType

@@ -1,11 +1,12 @@
-"""JSON on the interpreter's C accelerator alone.
+"""JSON encoding and decoding that imports only the interpreter's C accelerator.
 
 `import json` loads `re` and costs a third of the time a listing takes, so the client builds the
 scanner and the encoder of `_json` itself. Decoding keeps the order of members (`inspect` prints
 objects as the engine sent them). Encoding follows Go: no spaces, no escapes outside ASCII;
 `escape_html` writes `<`, `>` and `&` as `\\u003c` and so on, which Go does for whole structs.
 
-`_json` is private: where it is missing or has changed, `json` does the same, only later.
+`_json` is private: where it is missing or has changed, `json` is used instead, which is slower to
+import.
 """
 
 from __future__ import annotations
@@ -64,7 +65,7 @@ except (ImportError, AttributeError, TypeError):
         )
 
 
-# SystemError: the scanner's own errors are of the module `json.decoder`, which isn't loaded
+# SystemError: the scanner's own errors are defined in `json.decoder`, which isn't loaded
 _FAILURES = (StopIteration, ValueError, RecursionError, SystemError)
 
 
@@ -92,9 +93,10 @@ def decode(data: bytes | str) -> Any:
 
 
 def decode_stream(chunks: Iterator[bytes]) -> Iterator[Any]:
-    """Yield the JSON values in a stream, wherever its chunks are cut.
+    """Yield the JSON values in a stream, regardless of chunk boundaries. Raises NotJson.
 
-    A value is yielded at the next line end (engines end each with one) or at the end of the stream.
+    A value is yielded at the next newline (engines end each value with one) or at the end of the
+    stream.
     """
     pending = b""
     for chunk in chunks:

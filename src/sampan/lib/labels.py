@@ -47,7 +47,7 @@ BACKUP = "org.sampan.backup"
 BACKUP_DUMP = "org.sampan.backup.dump"
 BACKUP_EXCLUDE = "org.sampan.backup.exclude"
 BACKUP_TEST = "org.sampan.backup.test"
-BACKUP_TRIAL = "org.sampan.backup.trial"  # marks what the restore test has made
+BACKUP_TRIAL = "org.sampan.backup.trial"  # marks the objects that a restore test created
 
 CONTAINER = "container"
 VOLUME = "volume"
@@ -71,7 +71,7 @@ _SYNONYMS = {
     "mongo": "mongodb",
 }
 _SPANS_NS = {**UNITS_NS, "d": 24 * UNITS_NS["h"], "w": 7 * 24 * UNITS_NS["h"]}
-# A lone "M" stays as it is: it may mean months.
+# A lone "M" is left unchanged: it may mean months.
 _UNIT = compile_late(
     r"(?i) *(ms|sec(?:ond)?s?|min(?:ute)?s?|h(?:ou)?rs?|days?|weeks?|[shdw]|(?-i:m)) *"
 )
@@ -137,7 +137,7 @@ class KnownLabel(LightRecord, frozen=True):
 
 
 _SPAN = KnownLabel((CONTAINER,), (), tidy_span, "a time such as 30s, 12h or 3d")
-# swarm/service_labels.py refuses wrong values of a service's labels.
+# swarm/service_labels.py rejects invalid values of a service's labels.
 _NUMBER = KnownLabel((SERVICE,), (), str, "a whole number")
 _PORTS = KnownLabel((SERVICE,), (), str, "comma-separated target ports")
 _PACE = KnownLabel((SERVICE,), (), tidy_span, _SPAN.form)
@@ -217,10 +217,10 @@ def _tidy_value(known: KnownLabel, text: str) -> str | None:
 
 
 def check_labels(labels: Mapping[str, str] | None, place: str) -> list[str]:
-    """Return a warning for each Sampan label that cannot work on an object of type `place`.
+    """Return a warning for each Sampan label that has no effect on an object of `object_type`.
 
-    Raises InvalidArgument instead if that label, or the one nearest to it, restricts access,
-    and for a strict label's wrong value or place.
+    Raises InvalidArgument instead if that label, or its closest match, restricts access, and if a
+    strict label has an invalid value or is on the wrong type of object.
     """
     warnings = []
     for key, text in (labels or {}).items():
@@ -248,7 +248,7 @@ def _check_login(key: str, text: str, place: str) -> None:
 def check_label_file(path: str, lines: Iterable[str], labels: Mapping[str, str]) -> None:
     """Raise InvalidArgument for an incomplete access control label that is not in `labels`.
 
-    Docker's grammars drop a name without a value, so the engine can't refuse it.
+    Docker's grammars drop a name without a value, so the engine can't reject it.
     """
     present = read_labels(labels)
     for number, line in enumerate(map(str.strip, lines), 1):
@@ -265,7 +265,7 @@ def check_label_file(path: str, lines: Iterable[str], labels: Mapping[str, str])
 
 
 def list_near_guards(labels: Mapping[str, str] | None) -> list[str]:
-    """Return the keys that are meant to restrict a socket, but aren't the label."""
+    """Return the keys that look like misspellings of the socket restriction label."""
     return [key for key in labels or () if fold(key) != SOCKET and find_guard(key) == SOCKET]
 
 
@@ -318,7 +318,7 @@ def _cut_value(key: str) -> str:
 
 
 def guess_key(key: str) -> str | None:
-    """Return the known label that a key stands for; "" if none is near, None if it isn't ours."""
+    """Return the known label that a key stands for; "" if no match, None if not Sampan's."""
     if (folded := fold(key)) in KNOWN:
         return folded
     parts = folded.split(".")
@@ -333,7 +333,7 @@ def guess_key(key: str) -> str | None:
 
 
 def _explain(key: str, text: str, right: str, place: str) -> str:
-    """Return what is wrong with a label whose intended key is `right`, or "" if nothing is."""
+    """Return what is wrong with a label that was meant as `intended_key`, or ""."""
     if fold(key) != right:
         return f"{key} is unknown and has no effect" + (f": did you mean {right}?" if right else "")
     known = KNOWN[right]
@@ -348,7 +348,7 @@ def _explain(key: str, text: str, right: str, place: str) -> str:
 
 
 def find_nearest(word: str, known: Iterable[str], likeness: float = 0.6) -> str:
-    """Return the known word that is most like `word`; "" if none is near."""
+    """Return the candidate that is most similar to `word`; "" if none is similar enough."""
     from difflib import get_close_matches  # only for mistakes
 
     return "".join(get_close_matches(fold(word), list(known), 1, likeness))
@@ -357,8 +357,9 @@ def find_nearest(word: str, known: Iterable[str], likeness: float = 0.6) -> str:
 def drop_inherited(labels: Mapping[str, str], image: Mapping[str, str]) -> dict[str, str]:
     """Return the labels without those inherited from the image, as identified by equal values.
 
-    Compose also writes project and service into the images that it builds, so its labels stay if
-    one of them isn't the image's. A label that restricts access always stays.
+    Compose also writes project and service into the images that it builds, so all Compose labels
+    are retained if any of them differs from the image's. An access control label is always
+    retained.
     """
     own = {key for key, text in labels.items() if image.get(key) != text}
     is_composed = any(key.startswith(COMPOSE) for key in own)
@@ -368,7 +369,7 @@ def drop_inherited(labels: Mapping[str, str], image: Mapping[str, str]) -> dict[
 
 
 def list_ignored(image: Mapping[str, str] | None, own: Mapping[str, str]) -> list[str]:
-    """Return a warning for each label of an image that would count if its container had it."""
+    """Return a warning for each Sampan label of an image that only works on a container."""
     return [
         f"label {key} of the image has no effect: only a container's own labels apply"
         for key in read_labels(image)

@@ -1,8 +1,8 @@
 """The one list of the programs and libraries that Sampan needs, with their distribution packages.
 
-Code that misses one raises its own error with the entry's `hint`, and `sampan setup` goes through
-`NEEDS`. scripts/setup can't import this list, as no Python is there yet: it names Debian's packages
-of the `basic` entries itself, and a test compares the two.
+Code that finds one missing raises its own error with the entry's `format_install_hint`, and `sampan
+setup` checks all `DEPENDENCIES`. scripts/setup runs before Python is installed, so it repeats the
+Debian packages of the `basic` entries, and a test compares the two lists.
 
 Packages are listed by family of distributions, named after its package manager: apt (Debian,
 Ubuntu), dnf (Fedora and relatives), apk (Alpine). A family without an entry has no such package.
@@ -37,7 +37,7 @@ def find_program(name: str) -> str | None:
 
 @dataclass(frozen=True, slots=True)
 class Need:
-    """A needed program or library. The first of `programs` that is found is taken."""
+    """A required program or library. The first of `programs` that is found is used."""
 
     name: str
     why: str
@@ -256,12 +256,12 @@ def find_family(release: Path = OS_RELEASE) -> str:
 
 
 def list_packages(needs: Iterable[Need], of_family: str) -> list[str]:
-    """Return the names of the packages for `needs`, each once, in order."""
+    """Return the names of the dependencies' packages, each once, in order."""
     packages = (need.packages.get(of_family, "") for need in needs)
     return list(dict.fromkeys(filter(None, packages)))
 
 
 def make_install_command(needs: Iterable[Need], of_family: str) -> list[str]:
-    """Return the command that installs `needs`; it is empty if no package is known."""
+    """Return the command that installs the dependencies; it is empty if no package is known."""
     names = list_packages(needs, of_family)
     return [*_INSTALL[of_family], *names] if names else []

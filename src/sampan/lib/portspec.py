@@ -1,7 +1,8 @@
 """`[[IP:]HOST:]CONTAINER[/PROTOCOL]`, a published port in short form, with ranges on both sides.
 
-Read here for `-p` and for Compose's files. A range of container ports makes one entry each; a range
-of host ports for one container port stays a range, of which one free port is taken later.
+This parser serves both `-p` and Compose files. A range of container ports yields one entry per
+port. A range of host ports for one container port remains a range, from which a free port is
+allocated later.
 """
 
 from __future__ import annotations
@@ -65,7 +66,7 @@ def _read_address(text: str) -> str:
 
 
 def _read_named(text: str, word: str) -> tuple[int, int]:
-    """Parse a port or range into its first and last port; errors call it `word`."""
+    """Parse a port or range into its first and last port; BadPort mentions `field_name`."""
     try:
         return read_range(text)
     except ValueError as error:
@@ -73,7 +74,7 @@ def _read_named(text: str, word: str) -> tuple[int, int]:
 
 
 def read_range(text: str) -> tuple[int, int]:
-    """Parse `80` or `80-90` into the first and last port. Raises ValueError with Go's words."""
+    """Parse `80` or `80-90` into the first and last port. Raises ValueError with Go's message."""
     first, dash, last = text.partition("-")
     low = _read_port(first)
     high = _read_port(last) if dash else low

@@ -1,7 +1,7 @@
 """The name by which this program was called.
 
-With `ln -s sampan docker` scripts read what they know from Docker: `docker --version`, usage lines,
-"Cannot connect to the Docker daemon".
+After `ln -s sampan docker`, scripts see the output that they expect from Docker: `docker
+--version`, usage lines, "Cannot connect to the Docker daemon".
 """
 
 import sys

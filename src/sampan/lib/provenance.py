@@ -22,7 +22,7 @@ _PACKAGE = Path(__file__).parents[1]
 
 
 def read_version(package: Path = _PACKAGE) -> str:
-    """Return the version, which tells builds apart: 1.2.0, or 1.2.0.devTIME+gCOMMIT before it."""
+    """Return the version, unique per build: 1.2.0, or 1.2.0.devTIME+gCOMMIT before a release."""
     try:
         return (package / "build.txt").read_text().split()[0]
     except FileNotFoundError:

@@ -7,9 +7,9 @@
 The semantics are those of `dataclasses` (fields in order, inherited ones first, equality by value,
 no assignment where `frozen`), and type checkers treat them as such. `dataclasses` itself compiles
 methods for each class and loads `inspect`, `msgspec` loads half the standard library: either
-takes longer than Compose's whole run against the engine may. Engine and hub, which decode JSON
-into types and start once, keep to `msgspec`. Defaults are shared by all instances, so that they
-must not be changed in place.
+exceeds the time budget of a whole Compose command. The engine and the hub, which decode JSON into
+types and start once, use `msgspec`. Defaults are shared by all instances, so they must not be
+changed in place.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ class LightRecord:
     __frozen__: ClassVar[bool] = False
 
     def __init_subclass__(cls, *, frozen: bool = False, kw_only: bool = False) -> None:
-        own = cls.__annotations__  # its own alone; inspect.get_annotations would load ast and dis
+        own = cls.__annotations__  # not inherited; inspect.get_annotations would load ast, dis
         cls.__fields__ = tuple(dict.fromkeys((*cls.__fields__, *own)))
         given = {name: cls.__dict__[name] for name in own if name in cls.__dict__}
         cls.__defaults__ = {**cls.__defaults__, **given}
@@ -71,7 +71,7 @@ class LightRecord:
 def _name_values(
     cls: type[LightRecord], values: tuple[object, ...], more: dict[str, object]
 ) -> dict[str, object]:
-    """Merge positional `values`, keyed by the record's field names, with the keywords `more`."""
+    """Merge positional `values`, keyed by the record's field names, with `keywords`."""
     names = cls.__fields__[: len(values)]
     if len(values) > len(names) or cls.__kw_only__ or not more.keys().isdisjoint(names):
         raise TypeError(f"{cls.__name__} doesn't take {len(values)} positional values here")

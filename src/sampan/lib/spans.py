@@ -18,7 +18,7 @@ log = logging.getLogger(__name__)
 
 @contextmanager
 def span(what: str) -> Iterator[None]:
-    """Log how long the block takes, however it ends."""
+    """Log how long the block takes, even if it raises."""
     begun_s = time.perf_counter()
     try:
         yield

@@ -1,7 +1,7 @@
 """Reserve space in a SQLite database, so that deletes still work on a full disk.
 
 The write-ahead log's blocks are reserved, and the database keeps free pages: without them the log
-couldn't be written back and would have to grow. SQLite reuses both, and never gives them back while
+couldn't be written back and would have to grow. SQLite reuses both, and never releases them while
 the database is open.
 """
 
@@ -17,14 +17,14 @@ PAGE_BYTES = 4096
 
 
 def keep_spare_pages(connection: sqlite3.Connection) -> None:
-    """Add free pages to the database if it has too few.
+    """Add free pages to the database if it has too few; do nothing if the disk is full.
 
     Call this outside of a transaction, while nobody else writes.
     """
     run = connection.execute
     if run("PRAGMA freelist_count").fetchone()[0] >= SPARE_PAGES // 2:
         return
-    with suppress(sqlite3.OperationalError):  # full already
+    with suppress(sqlite3.OperationalError):  # the disk is already full
         run("DROP TABLE IF EXISTS spare")
         run("BEGIN IMMEDIATE")
         run("CREATE TABLE spare (pages BLOB)")

@@ -15,7 +15,7 @@ class Collaborator(Struct, eq=False):
 
 
 class NotedDefault(Struct, frozen=True):
-    """A field's default (a value or a `msgspec.field`) with a note about that field."""
+    """A field's default (a value or a `msgspec.field`) with metadata (`note`) about that field."""
 
     default: object
     note: object

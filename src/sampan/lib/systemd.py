@@ -21,6 +21,6 @@ def notify(state: str) -> None:
             channel.connect(address)
             channel.sendall(state.encode())
     except ConnectionRefusedError:
-        return  # the command that waited for our start has ended
+        return  # the command that waited for the startup has exited
     except OSError as error:
         log.warning(fields("systemd not told", state=state, reason=error))

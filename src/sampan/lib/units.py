@@ -1,4 +1,4 @@
-"""Sizes as people write and Docker prints them."""
+"""Parse and format sizes and durations, as Docker's go-units does."""
 
 NANOS = 1_000_000_000  # in a second
 _BINARY = {"": 1, "b": 1, "k": 1 << 10, "m": 1 << 20, "g": 1 << 30, "t": 1 << 40, "p": 1 << 50}
@@ -7,7 +7,7 @@ _BINARY = {"": 1, "b": 1, "k": 1 << 10, "m": 1 << 20, "g": 1 << 30, "t": 1 << 40
 def parse_size_bytes(text: str) -> int:
     """Parse a size in binary units: "64m" is 67108864 (go-units RAMInBytes). Raises ValueError.
 
-    Written without `re`: the command line imports this module and is measured in milliseconds.
+    Written without `re`: the CLI imports this module, and its startup time matters.
     """
     body = text.strip()
     digits = len(body)

@@ -1,6 +1,6 @@
 """The directories of a rootless engine, by the XDG base directory specification.
 
-The command line loads this module, so it uses `os` alone.
+The CLI loads this module, so it imports only `os`.
 """
 
 from __future__ import annotations

@@ -1,21 +1,21 @@
 """The working directory as the user reached it, through symbolic links.
 
-`current -> releases/2` stays `current`, as in shells and for Docker's clients, so that a project
-named after the directory, or kept by its path, stays the same from release to release.
+The symlink `current -> releases/2` is not resolved, as in shells and Docker's clients, so that a
+project that is named after the directory or identified by its path is the same in every release.
 """
 
 import os
 
 
 def find_current_directory() -> str:
-    """Return $PWD if it leads to the working directory, else the kernel's path for that."""
+    """Return $PWD if it refers to the working directory, else the resolved path."""
     said = os.environ.get("PWD", "")
     if said.startswith("/"):
         try:
             if os.path.samefile(said, "."):  # noqa: PTH121 - the client does without pathlib
                 return said
         except OSError:
-            pass  # it isn't there any more
+            pass  # $PWD no longer exists
     return os.getcwd()  # noqa: PTH109 - pathlib is slow to load
 
 

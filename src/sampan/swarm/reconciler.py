@@ -1,17 +1,18 @@
 """The reconciliation loop shared by all orchestration components: watch, plan, write.
 
-    commit --keys()--> pending keys --plan()--> groups of changes --one transaction--> store
-                            ^                                            |
-                            +------ lost a race, or due at a moment -----+
+    commit --> pending keys --plan()--> groups of changes --one transaction--> store
+                    ^                                            |
+                    +------ write conflict, or timer expired ----+
 
-A subclass maps events to keys, and plans each key's changes from the current tables. `plan` must
-not write to the store, can be called at any time, and returns nothing if no change is needed. A new
-leader plans all keys (`seed`), so no state passes between leaders.
+A subclass maps events to keys (`list_affected_keys`), and plans each key's changes from the current
+tables. `plan` must not write to the store, can be called at any time, and returns nothing if no
+change is needed. A new leader plans all keys (`list_initial_keys`), so no state passes between
+leaders.
 
 Each group of changes is atomic, and several groups share a transaction. On a conflict, the groups
 are written individually and the conflicting keys are planned again. Lower ranks are planned and
-written first. Keys of the same rank must not touch the same objects. `refused` releases anything
-that `plan` reserved, such as an address.
+written first. Keys of the same rank must not touch the same objects. `release_reservations`
+releases anything that `plan` reserved, such as an address.
 """
 
 import asyncio
@@ -35,7 +36,7 @@ from sampan.swarm.store.interface import (
     StoreEvent,
 )
 
-BATCH = 256  # changes in a transaction: far below etcd's limit of operations and of bytes
+BATCH = 256  # per transaction; far below etcd's operation and size limits
 RACE_LOST_NS = 20_000_000  # lets the replica see the conflicting write
 UNAVAILABLE_NS = NANOS
 BROKEN_NS = 10 * NANOS
@@ -47,7 +48,10 @@ logger = logging.getLogger(__name__)
 
 
 class Reconciler(ABC, Generic[Key]):
-    """The base of all orchestration loops. `run` ends when it is cancelled or the store closes."""
+    """The base of all orchestration loops.
+
+    `run` returns when it is cancelled or the store closes.
+    """
 
     def __init__(self, store: Store, clock: Clock) -> None:
         self.store = store
@@ -67,7 +71,7 @@ class Reconciler(ABC, Generic[Key]):
 
     @abstractmethod
     def keys(self, event: StoreEvent) -> Iterable[Key]:
-        """Return the keys that an event concerns."""
+        """Return the keys that an event affects."""
 
     @abstractmethod
     def plan(self, key: Key) -> Iterable[Group]:
@@ -96,7 +100,7 @@ class Reconciler(ABC, Generic[Key]):
         self.ask_in(key, min(moment_ns - self.clock.now_ns(), LOOK_NS))
 
     def ask_in(self, key: Key, delay_ns: int) -> None:
-        """Plan this key after the delay, unless it is due sooner: that plan asks again."""
+        """Plan this key after the delay, unless it is due sooner; `plan` must then requeue it."""
         due_ns = self.clock.monotonic_ns() + delay_ns
         if key not in self._soonest_ns or due_ns < self._soonest_ns[key]:
             self._soonest_ns[key] = due_ns
@@ -105,7 +109,7 @@ class Reconciler(ABC, Generic[Key]):
             self._wake.set()
 
     async def run(self) -> None:
-        """Reconcile the `seed` keys, then follow commits until cancelled or the store closes."""
+        """Reconcile the initial keys, then follow commits until cancelled or the store closes."""
         with self.store.watch() as commits:
             self._pending = {}
             self._due = []
@@ -135,7 +139,7 @@ class Reconciler(ABC, Generic[Key]):
                 await self._wait()
 
     def _collect_due(self) -> None:
-        """Move the keys whose time has come to the pending ones."""
+        """Move the delayed keys that are due to the pending keys."""
         now_ns = self.clock.monotonic_ns()
         while self._due and self._due[0][0] <= now_ns:
             due_ns, _, key = heapq.heappop(self._due)
@@ -177,7 +181,7 @@ class Reconciler(ABC, Generic[Key]):
         self.planned += 1
         try:
             return [group for group in self.plan(key) if group]
-        except Exception:  # one object that can't be dealt with must not stop all others
+        except Exception:  # one bad object must not block all others
             logger.exception(log.fields("plan failed", part=type(self).__name__, key=key))
             self.ask_in(key, BROKEN_NS)
             return []

@@ -66,7 +66,7 @@ def get_overlap(spec: ServiceSpec) -> str:
 
 
 def get_rebalance_ns(spec: ServiceSpec) -> int:
-    """Return the least time between two automatic moves of tasks; 0 if they are off."""
+    """Return the minimum interval between automatic task moves; 0 if disabled or invalid."""
     with suppress(InvalidArgument):
         return _parse_pace_ns(spec)
     return 0
@@ -159,7 +159,7 @@ def _list_label_ports(spec: ServiceSpec, label: str) -> frozenset[tuple[int, str
 
 
 def _check_ports(spec: ServiceSpec) -> None:
-    """Raise InvalidArgument for bad ports in the labels about clients' addresses."""
+    """Raise InvalidArgument for bad ports in the keep-source and PROXY protocol labels."""
     seen = _list_label_ports(spec, KEEP_SOURCE)
     for label in PROXY_PROTOCOL.values():
         label_ports = _list_label_ports(spec, label)
@@ -174,7 +174,7 @@ def _check_ports(spec: ServiceSpec) -> None:
 
 @lru_cache(maxsize=1000)
 def _read_ports(label: str, text: str) -> frozenset[tuple[int, str]]:
-    """Parse a label's list like `80,53/udp` into (port, protocol) pairs."""
+    """Parse a label's list like `80,53/udp` into (port, protocol) pairs. Raises InvalidArgument."""
     ports = set()
     for part in text.split(","):
         number, _, protocol = part.strip().partition("/")
@@ -187,7 +187,7 @@ def _read_ports(label: str, text: str) -> frozenset[tuple[int, str]]:
 def check_labels(spec: ServiceSpec) -> None:
     """Raise InvalidArgument if one of these labels is malformed or doesn't fit the service."""
     labels = read_labels(spec.Labels)
-    list_label_warnings(spec)  # refuses a misspelt label that restricts access
+    list_label_warnings(spec)  # raises for a misspelled label that restricts access
     for key in labels:
         if key.startswith(FAMILIES) and key not in KNOWN:
             raise InvalidArgument(
@@ -209,7 +209,7 @@ def check_labels(spec: ServiceSpec) -> None:
 
 
 def check_socket_gaps(spec: ServiceSpec, former: ServiceSpec | None = None) -> None:
-    """Raise InvalidArgument for a socket restriction bypass that is not already in `former`."""
+    """Raise InvalidArgument for a socket restriction bypass that `previous` does not have."""
     excused = _list_socket_gaps(former) if former else []
     for gap in _list_socket_gaps(spec):
         if gap not in excused:
@@ -237,7 +237,10 @@ def _list_socket_gaps(spec: ServiceSpec) -> list[str]:
 
 
 def list_label_warnings(spec: ServiceSpec) -> list[str]:
-    """Return a warning for each `org.sampan.` label that has no effect where it stands."""
+    """Return a warning for each `org.sampan.` label that is unknown or misplaced.
+
+    Raises InvalidArgument for a misspelled label that restricts access.
+    """
     container = spec.TaskTemplate.ContainerSpec
     inner = (container.Labels if container else None) or {}
     own = spec.Labels or {}

@@ -2,18 +2,18 @@
 
     new > pending > assigned > accepted > preparing > ready > starting > running
                                                                      \\      |
-                                          complete  shutdown  failed  rejected     (ended)
+                                          complete  shutdown  failed  rejected     (terminal)
                                                      remove (desired only)  orphaned
 
 The numbers are swarmkit's, which clients never see; what matters is their order:
 
-- observed state only grows: `can_become` refuses a step back;
-- desired state is one of ready, running, shutdown, remove (and complete for jobs), and only grows;
-- a task never runs again: whoever wants that makes a new task for the same slot.
+- observed state only increases: `can_transition` rejects a lower state;
+- desired state is ready, running, shutdown, remove (or complete for jobs), and only increases;
+- a task never runs again: a restart creates a new task in the same slot.
 
-Who sets what: orchestrators make tasks new and set desired states; the allocator makes them
-pending, the scheduler assigned; from accepted on only the node's agent writes the observed state,
-except orphaned (the reaper, when a node is gone for good).
+Orchestrators create tasks (new) and set desired states. The allocator sets pending, and the
+scheduler sets assigned. From accepted on, only the node's agent writes the observed state, except
+that the reaper sets orphaned when a node is permanently gone.
 """
 
 from enum import IntEnum, StrEnum
@@ -59,10 +59,10 @@ class NodeState(StrEnum):
 
 
 def has_ended(state: TaskState) -> bool:
-    """Return whether nothing runs any more in this state."""
+    """Return whether the state is terminal, that is, later than running."""
     return state > TaskState.RUNNING
 
 
 def can_become(observed: TaskState, reported: TaskState) -> bool:
-    """Return whether a reported state may replace the observed one: states only grow."""
+    """Return whether a reported state may replace the observed one: states only increase."""
     return reported >= observed

@@ -1,10 +1,10 @@
-"""Join tokens and unlock keys, in Docker's form.
+"""Join tokens and unlock keys, in Docker's format.
 
     SWMTKN-1-<50: sha256 of the root CA's PEM bytes>-<25: 128 random bits>
     SWMKEY-1-<unpadded base64 of 32 random bytes>
 
-Both numbers of a token are base 36, padded with zeros. The joiner compares the first with the
-certificate that a manager hands it; the second is the secret that says as what one may join.
+Both numbers of a token are base 36, padded with zeros. A joining node compares the first with the
+root certificate that a manager sends. The second is the secret that determines the role.
 """
 
 import base64

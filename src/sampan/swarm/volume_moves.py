@@ -46,7 +46,7 @@ def get_move_mode(mount: Mount) -> str:
 
 
 def strip_move(mount: Mount) -> Mount:
-    """Return the mount without the option `move`, as the engine takes it."""
+    """Return the mount without the option `move`, which the engine does not accept."""
     volume = mount.VolumeOptions
     if not get_move_mode(mount) or volume is None or volume.DriverConfig is None:
         return mount

@@ -1,19 +1,19 @@
 """Tracks which node has a moving volume, and authorizes transfers. Runs on every manager.
 
     task's node                         manager                        node that has the volume
-      | -- place: where is it? ---------> |
-      | -- content, please, since ... ------------ allowed? ---> | <---- |  while the old task runs
-      | -- copied: I have it as of now -> |
+      | -- locate ----------------------> |
+      | -- fetch changes since ... --------------- allowed? ---> | <---- |  while the old task runs
+      | -- copied ----------------------> |
       |            (the old task is stopped, see orchestrator/starter.py)
-      | -- place; the rest, please --------------- allowed? ---> | <---- |  nothing runs with it now
-      | -- claim: it is here from now on --> |
+      | -- locate; fetch the rest ---------------- allowed? ---> | <---- |  the volume is unused now
+      | -- claim -----------------------> |
 
 Every start of such a task is preceded by a `claim`, which updates the volume's record. If a task
 starts on the source in the meantime, the other node's claim fails and it fetches again. Two tasks
 therefore never write at once.
 
-A node can act only for its own wanted tasks. `sampan volume send` has no task: the sender's
-`target` is recorded as an offer, and only that target may report the copy.
+A node can act only for its own desired tasks. `sampan volume send` has no task: the sender's target
+is recorded as an offer, and only that target may report the copy.
 """
 
 from contextlib import suppress
@@ -50,13 +50,14 @@ from sampan.swarm.volume_moves import (
 ATTEMPTS = 10
 REMOVE = "remove"
 SET_ASIDE = "set aside"
-MAY_SEND = "org.sampan.send-volumes"  # a label of nodes: managers alone can set it
-MOST_OFFERS = 100  # remembered for each node: a send that fails leaves its offer behind
+MAY_SEND = "org.sampan.send-volumes"  # a node label, which only managers can set
+MOST_OFFERS = 100  # per node; a failed send leaves its offer behind
 
 
 class VolumeQuestion(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """A question about a volume. `version` is the record's version as the caller knows it; `node`
-    is the other end of a transfer.
+    """A request about a volume.
+
+    `version` is the record's version as the caller knows it. `node` is the other end of a transfer.
     """
 
     volume: str
@@ -67,8 +68,10 @@ class VolumeQuestion(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=Tr
 
 
 class VolumePlace(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """The node to fetch a volume from; no `source` if it is here or nowhere yet. `mark` names the
-    copy that the volume here has to be.
+    """The node to fetch a volume from.
+
+    `source` is "" if the volume is on the caller's node or on no node yet. `mark` identifies the
+    copy that the local volume must be. `why` explains an unavailable volume.
     """
 
     version: int = 0
@@ -132,7 +135,7 @@ class VolumePlaces:
         """Record the caller as the volume's node, and return the new revision.
 
         If the previous node is down or removed, it is added to `given_up`. Raises OutOfDate,
-        VolumeBusy, or ObjectMissing if the caller has no such wanted task.
+        VolumeBusy, or ObjectMissing if the caller has no such desired task.
         """
         task, _ = self._get_task(node_id, asked)
         tables = self._store.tables
@@ -171,7 +174,7 @@ class VolumePlaces:
             raise VolumeBusy(volume.name, f"task {holder.name} on node {get_node_name(node)}")
 
     async def copied(self, node_id: str, asked: VolumeQuestion) -> None:
-        """Record that the caller has just made a whole copy, for its task or after an offer.
+        """Record that the caller has just made a complete copy, for its task or after an offer.
 
         Raises ObjectMissing, Denied, OutOfDate.
         """
@@ -196,7 +199,7 @@ class VolumePlaces:
             offers = tuple(offer for offer in source.offers if offer != (asked.volume, node_id))
             changes.append(Update(replace(source, offers=offers)))
         volume = tables.find_named(Volume, asked.volume)
-        # this copy is the newest, whatever the clock said when the others were taken
+        # This copy must sort as the newest, even if the clock was ahead for the others.
         later = [copy.taken_ns + 1 for copy in volume.copies.values()] if volume else []
         taken_ns = max([gotime.now_ns(), *later])
         copy = VolumeCopy(mark=asked.mark, taken_ns=taken_ns, task_id=asked.task)
@@ -206,7 +209,7 @@ class VolumePlaces:
         return [*changes, Update(replace(volume, copies={**volume.copies, node_id: copy}))]
 
     def check_allowed(self, source_id: str, asked: VolumeQuestion) -> None:
-        """Raise Denied unless `asked.node` may fetch the volume from the caller."""
+        """Raise Denied unless `request.node` may fetch the volume from the caller."""
         try:
             task, mode = self._get_task(asked.node, asked)
         except NotFound as error:
@@ -222,7 +225,7 @@ class VolumePlaces:
         )
 
     def _get_sender(self, node_id: str, asked: VolumeQuestion) -> Node:
-        """Return `asked.node` if it may send the volume and has offered it. Raises Denied."""
+        """Return `request.node` if it may send the volume and has offered it. Raises Denied."""
         source = self._check_sender(asked.node, asked.volume)
         if (asked.volume, node_id) not in source.offers:
             raise Denied(
@@ -302,7 +305,7 @@ class VolumePlaces:
         return VolumePeer(node=node.id, name=get_node_name(node), addr=get_exchange_address(node))
 
     def _get_task(self, node_id: str, asked: VolumeQuestion) -> tuple[Task, str]:
-        """Return the node's wanted task and its volume's mode. Raises ObjectMissing."""
+        """Return the node's desired task and its volume's mode. Raises ObjectMissing."""
         task = self._store.tables.find(Task, asked.task)
         mode = map_moving_volumes(task).get(asked.volume) if task is not None else None
         if task is None or task.node_id != node_id or mode is None or not is_wanted(task):

@@ -1,7 +1,7 @@
-"""Files of a container on the wire: path stat (`X-Docker-Container-Path-Stat`) and changes.
+"""Wire types for container files: path stat (`X-Docker-Container-Path-Stat`) and changes.
 
 File modes are Go's os.FileMode: the nine permission bits of Unix with the type and special bits
-at other places (Go, io/fs/fs.go).
+at other positions (Go, io/fs/fs.go).
 """
 
 import base64

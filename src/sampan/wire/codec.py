@@ -26,7 +26,7 @@ _PLAIN = frozenset({str, int, bool, type(None)})
 
 
 class AllFields:
-    """Stands in OMITEMPTY or OMITNONE for every field of the struct, except those named."""
+    """A value for OMITEMPTY or OMITNONE that contains every field except those in `but`."""
 
     def __init__(self, *, but: Container[str] = ()) -> None:
         self._but = but
@@ -39,7 +39,7 @@ class Wire(msgspec.Struct, frozen=True, kw_only=True):
     """Base of all API structs."""
 
     OMITEMPTY: ClassVar[Container[str]] = frozenset()
-    OMITNONE: ClassVar[Container[str]] = frozenset()  # Go's pointers with omitempty: 0 stays
+    OMITNONE: ClassVar[Container[str]] = frozenset()  # Go's omitempty pointers: 0 is written
 
 
 class InvalidBody(InvalidArgument):
@@ -79,7 +79,7 @@ def encode_plain(value: Any) -> bytes:
 
 
 def encode_part(value: Any) -> msgspec.Raw:
-    """Encode a value in advance, as a piece that `encode_plain` copies as it is."""
+    """Encode a value in advance, as raw JSON that `encode_plain` copies unchanged."""
     return msgspec.Raw(msgspec.json.encode(to_plain(value)))
 
 
@@ -168,14 +168,14 @@ def _clean_struct(kind: type, value: Any) -> Any:
 
 
 def _clean_map(clean: Callable[[Any], Any], empty: Any, value: Any) -> Any:
-    """Apply `clean` to a JSON object's values, and replace nulls by `empty`."""
+    """Apply `normalize` to a JSON object's values, and replace nulls by `zero_value`."""
     if not isinstance(value, dict):
         return value
     return {name: empty if entry is None else clean(entry) for name, entry in value.items()}
 
 
 def _clean_list(clean: Callable[[Any], Any], takes_text: bool, value: Any) -> Any:
-    """Apply `clean` to a list's items, dropping nulls; `takes_text` wraps a lone string."""
+    """Apply `normalize` to a list's items, dropping nulls; `accepts_string` wraps a lone string."""
     if isinstance(value, list):
         return [clean(entry) for entry in value if entry is not None]
     return [value] if takes_text and isinstance(value, str) else value

@@ -179,7 +179,7 @@ def adapt_inspect(version: Version, container: ContainerInspect) -> ContainerIns
     """Return a container's inspect as API `version` shows it.
 
     Before 1.45 a network's aliases include the short id and the hostname. Compose 1 looks for the
-    id, and reconnects a container that lacks it.
+    id, and reconnects a container that does not have that alias.
     """
     if version < (1, 48):
         container = structs.replace(container, ImageManifestDescriptor=None)

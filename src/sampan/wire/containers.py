@@ -1,9 +1,8 @@
-"""The settings that a client gives for a container: Config, HostConfig and endpoints.
+"""The container settings that a client sends: Config, HostConfig and endpoints.
 
 Field names are the Engine API's (v1.51 definitions ContainerConfig, HostConfig, Resources,
-EndpointSettings). The engine keeps these three as the client gave them, because inspect must return
-them; everything that it derives lives in records of its own. Durations are nanoseconds, sizes
-bytes.
+EndpointSettings). The engine stores these three unchanged, because inspect must return them;
+derived values are stored in separate records. Durations are nanoseconds, sizes bytes.
 """
 
 from typing import Any
@@ -273,7 +272,7 @@ class NetworkingRequest(Wire, frozen=True, kw_only=True):
 class CreateRequest(ContainerConfig, frozen=True, kw_only=True):
     """Body of POST /containers/create: Config with two more members.
 
-    `Runtime` belongs into HostConfig; docker-py puts it here, and dockerd takes it.
+    `Runtime` belongs in HostConfig, but docker-py puts it here, and dockerd accepts that.
     """
 
     Runtime: str = ""

@@ -1,4 +1,4 @@
-"""GET /system/df since API 1.52: totals for each kind of object, and the objects only if asked for.
+"""GET /system/df since API 1.52: totals for each kind of object, and the objects only on request.
 
 Active objects are those in use: images and volumes with containers, running containers, cache
 entries of running builds. The size of the others is reclaimable.
@@ -13,7 +13,7 @@ _RUNNING = frozenset({"running", "paused", "restarting"})
 
 
 def compute_totals(usage: Plain, *, verbose: bool) -> Plain:
-    """Convert the answer of API 1.51 to totals; kinds that are null in `usage` are left out."""
+    """Convert an API 1.51 response to totals; kinds that are null in `usage` are omitted."""
     totals: Plain = {}
     if usage["Images"] is not None:
         images = usage["Images"]
@@ -45,7 +45,7 @@ def compute_totals(usage: Plain, *, verbose: bool) -> Plain:
         active = [record for record in records if record["InUse"]]
         own = [
             record for record in records if not record["Shared"]
-        ]  # the others are layers of images
+        ]  # shared records are image layers
         size = sum(record["Size"] for record in own)
         left = sum(record["Size"] for record in own if not record["InUse"])
         totals["BuildCacheUsage"] = _make_total(records, len(active), size, left, verbose)

@@ -1,7 +1,7 @@
 """Events on the wire: one JSON object each (Engine API v1.51 EventMessage).
 
-Up to API 1.51 container and image events repeat `status`, `id` and `from` of the time before
-events had types; CLI and compose read the new fields, old clients the old ones.
+Up to API 1.51 container and image events repeat `status`, `id` and `from` from before events had
+types; CLI and compose read the new fields, old clients the old ones.
 """
 
 from collections.abc import Mapping
@@ -21,7 +21,7 @@ def make_event_message(
     time_ns: int,
     repeats: bool = True,
 ) -> dict[str, object]:
-    """Return an event's JSON object in Docker's order; `repeats` adds the pre-1.52 fields."""
+    """Return an event's JSON object in Docker's order; `legacy_fields` adds pre-1.52 fields."""
     legacy: dict[str, object] = {}
     if repeats and kind in _LEGACY_TYPES:
         legacy = {"status": action, "id": actor_id}

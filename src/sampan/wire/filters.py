@@ -34,7 +34,7 @@ class Filters(Struct, frozen=True):
         return key in self.values
 
     def get(self, key: str) -> tuple[str, ...]:
-        """Return the values of `key`; none if it isn't filtered on."""
+        """Return the values of `key`; () if it isn't filtered on."""
         return self.values.get(key, ())
 
     def check_keys(self, allowed: Sequence[str]) -> None:
@@ -72,7 +72,7 @@ class Filters(Struct, frozen=True):
     def match_pattern(self, key: str, value: str) -> bool:
         """Return whether a pattern of `key` is found in `value`, or `key` isn't filtered on.
 
-        A pattern that is no valid regular expression is searched for literally.
+        A pattern that is not a valid regular expression is searched for literally.
         """
         return key not in self.values or any(
             _is_found(pattern, value) for pattern in self.values[key]

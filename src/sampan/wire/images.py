@@ -133,7 +133,7 @@ class ImageInspect(Wire, frozen=True, kw_only=True):
     Comment: str = ""
     Created: str = ""
     Container: str = ""
-    ContainerConfig: dict[str, Any] | None = None  # as it stands in the image's document
+    ContainerConfig: dict[str, Any] | None = None  # unchanged from the image config
     DockerVersion: str = ""
     Author: str = ""
     Config: RunConfig = RunConfig()
@@ -205,8 +205,9 @@ def adapt_summary(version: Version, summary: ImageSummary) -> dict[str, Any]:
 def adapt_inspect(version: Version, image: ImageInspect) -> dict[str, Any]:
     """Return an image's inspect as API `version` shows it: with VirtualSize before 1.44.
 
-    The build's container is there in all versions, though dockerd dropped it with 1.45: docker-py
-    takes the newest version on its own, and programs on it (Compose 1) fail without the members.
+    The build's container is included in all versions, although dockerd dropped it in 1.45:
+    docker-py negotiates the newest version, and programs that use it (Compose 1) fail without these
+    fields.
     """
     plain: dict[str, Any] = to_plain(image)
     if version < (1, 44):

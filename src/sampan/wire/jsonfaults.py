@@ -21,7 +21,7 @@ _COMPLAINT = re.compile(
     r"Expected `(?P<wanted>[^`]+)`, got `(?P<got>\w+)`(?: - at `\$(?P<at>.*)`)?"
 )
 _STEP = re.compile(r"\.([^.\[]+)|\[[^]]*\]")
-_GOT = {"int": "number", "float": "number", "str": "string"}  # "bool", "array", "object" are alike
+_GOT = {"int": "number", "float": "number", "str": "string"}  # other names are the same
 _SCALARS = {int: "int64", float: "float64", str: "string", bool: "bool", Any: "interface {}"}
 
 
@@ -57,7 +57,7 @@ def find_fault(data: bytes) -> str | None:
 
 
 def _skip_value(text: str, at: int) -> int:
-    """Return the end of the value that follows `at`; raise _Fault at its first syntax error."""
+    """Return the end of the value after `offset`. Raises _JsonSyntaxError."""
     at = _skip(_BLANK, text, at)
     closer = _CLOSERS.get(text[at : at + 1])
     if closer is None:
@@ -65,7 +65,7 @@ def _skip_value(text: str, at: int) -> int:
     first = _skip(_BLANK, text, at + 1)
     if text[first : first + 1] == closer:
         return first + 1
-    while True:  # `at` is the bracket or comma before a member
+    while True:  # `offset` is the bracket or comma before a member
         at = _skip_key(text, at + 1) if closer == "}" else at + 1
         at = _skip(_BLANK, text, _skip_value(text, at))
         if text[at : at + 1] == closer:
@@ -155,7 +155,7 @@ def describe_mistype(complaint: str, kind: Any) -> str:
             names.append(step[1])
             fields = {field.encode_name: field.type for field in msgspec.structs.fields(kind)}
             kind = fields.get(step[1], Any)
-        else:  # an element of a list or a map: Go names what holds it
+        else:  # an element of a list or a map: Go names the enclosing field
             kind = (get_args(kind) or (Any,))[-1]
     place = f"Go struct field {'.'.join([holder, *names])}" if names else "Go value"
     return f"json: cannot unmarshal {got} into {place} of type {_name_type(kind)}"

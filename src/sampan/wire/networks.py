@@ -92,7 +92,7 @@ class NetworkView(Wire, frozen=True, kw_only=True):
     Labels: dict[str, str] = {}
     Peers: list[NetworkPeer] = []
     Services: dict[str, NetworkService] = {}
-    Status: NetworkStatus | None = None  # of local networks, when one is inspected
+    Status: NetworkStatus | None = None  # only when a local network is inspected
 
 
 class NetworkCreate(Wire, frozen=True, kw_only=True):

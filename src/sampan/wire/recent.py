@@ -1,6 +1,6 @@
 """Conversion of API 1.51 responses to later API versions.
 
-The members that were dropped repeated others, or were empty. `EngineCall.answers` decides which
+The removed fields duplicated other fields or were empty. `EngineCall.answers` decides which
 form a client gets; see docs/compatibility.md.
 """
 
@@ -10,7 +10,7 @@ from typing import Any
 Plain = dict[str, Any]
 
 SINCE = (1, 52)
-_CONTAINERS_ONLY = (  # members of an image's Config that went away with 1.50
+_CONTAINERS_ONLY = (  # fields of an image's Config that API 1.50 removed
     *("Hostname", "Domainname", "AttachStdin", "AttachStdout", "AttachStderr"),
     *("Tty", "OpenStdin", "StdinOnce", "Image"),
 )
@@ -47,5 +47,5 @@ def adapt_stats(plain: Plain) -> Plain:
 
 
 def _drop_empty(plain: Mapping[str, Any], empty: tuple[str, ...]) -> Plain:
-    """Return the object without those of the fields named in `empty` that have no value."""
+    """Return a copy of the object without the fields in `names` that are empty."""
     return {name: value for name, value in plain.items() if value or name not in empty}

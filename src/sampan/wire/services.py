@@ -1,7 +1,7 @@
-"""The specs that a client gives for a service and its tasks (Engine API v1.51).
+"""The specs that a client sends for a service and its tasks (Engine API v1.51).
 
-The swarm keeps these documents as the client gave them ("a spec is never changed by the system");
-what it derives from them lives in records of its own. Durations are nanoseconds, memory is bytes,
+The swarm stores these specs unchanged ("a spec is never changed by the system");
+derived values are stored in separate records. Durations are nanoseconds, memory is bytes,
 CPU is billionths. The mode of a service is the one member of `ServiceMode` that is present.
 """
 

@@ -25,12 +25,12 @@ class Stream(IntEnum):
 
 
 def frame(stream: Stream, payload: bytes) -> bytes:
-    """Put the 8-byte header of a stream before a payload."""
+    """Return the payload prefixed with the stream's 8-byte header."""
     return HEADER.pack(stream, len(payload)) + payload
 
 
 class Demultiplexer:
-    """Cuts a byte stream into (stream, payload) pairs; a frame may come in any number of parts."""
+    """Splits a byte stream into (stream, payload) pairs; a frame may span any number of chunks."""
 
     def __init__(self) -> None:
         self._buffer = bytearray()

@@ -1,6 +1,6 @@
-"""The specs that a client gives for a swarm, its nodes, secrets and configs (Engine API v1.51).
+"""The specs that a client sends for a swarm, its nodes, secrets and configs (Engine API v1.51).
 
-The swarm keeps them as they were given; see wire/services.py. Durations are nanoseconds.
+The swarm stores them unchanged; see wire/services.py. Durations are nanoseconds.
 """
 
 from sampan.wire.codec import AllFields, Wire

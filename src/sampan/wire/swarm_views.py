@@ -1,8 +1,8 @@
 """Swarm objects as clients see them: Swarm, Node, Service, Task, Secret, Config (API v1.51).
 
-What is left out while empty, what is `{}` and what is `null` follows dockerd, whose objects pass
-through Go's `omitempty`: clients test for presence. Specs are those of wire/services.py and
-wire/swarm.py. Times are RFC 3339 with nanoseconds.
+Empty fields are omitted, `{}` or `null` exactly as with dockerd and Go's `omitempty`, because
+clients test for presence. Specs are those of wire/services.py and wire/swarm.py. Times are RFC 3339
+with nanoseconds.
 """
 
 from sampan.wire.codec import AllFields, Wire
@@ -21,7 +21,7 @@ from sampan.wire.swarm import ConfigSpec, NodeSpec, ObjectVersion, SecretSpec, S
 
 
 class StoredView(Wire, frozen=True, kw_only=True):
-    """The members that all objects of a swarm begin with."""
+    """The fields that all swarm objects have in common."""
 
     ID: str
     Version: ObjectVersion
@@ -35,7 +35,7 @@ class JoinTokens(Wire, frozen=True, kw_only=True):
 
 
 class TLSInfo(Wire, frozen=True, kw_only=True):
-    """Subject and key of the CA that signs: base64 of their DER."""
+    """The trust root, and the issuing CA's subject and public key as base64 DER."""
 
     OMITEMPTY = AllFields()
     TrustRoot: str = ""
@@ -328,9 +328,9 @@ class Peer(Wire, frozen=True, kw_only=True):
 
 
 class SwarmInfo(Wire, frozen=True, kw_only=True):
-    """This node's part in a swarm. `LocalNodeState`: inactive, pending, active, error, locked.
+    """This node's swarm status. `LocalNodeState`: inactive, pending, active, error, locked.
 
-    It must never be empty: the CLI would print a swarm block.
+    `LocalNodeState` must never be empty, or the CLI would print a swarm block.
     """
 
     OMITEMPTY = frozenset({"Nodes", "Managers", "Cluster", "Warnings"})

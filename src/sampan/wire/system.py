@@ -16,7 +16,7 @@ class PlatformName(Wire, frozen=True, kw_only=True):
 
 
 class Component(Wire, frozen=True, kw_only=True):
-    """One program of the server; the first is called `Engine`."""
+    """One component of the server; the first is called `Engine`."""
 
     Name: str
     Version: str

@@ -18,5 +18,5 @@ class TrashReport(Wire, frozen=True, kw_only=True):
 
     Items: list[TrashItem] = []
     Projects: list[str] = []  # the stopped Compose projects whose scheduled jobs were removed
-    Running: list[str] = []  # restored containers that were started in the place of others
+    Running: list[str] = []  # restored containers that were started instead of others
     Warnings: list[str] = []

@@ -1,7 +1,7 @@
-"""The API versions that the engine serves, and the versions that it reports of itself.
+"""The API versions that the engine serves, and the version numbers that it reports.
 
-The client takes the lower of its own newest version and ours (`Api-Version`, in the answer to
-`/_ping`) and puts it before every path. A path without a prefix means our newest.
+The client takes the lower of its own newest version and ours (`Api-Version`, in the response to
+`/_ping`) and prefixes every path with it. A path without a prefix means our newest.
 """
 
 import re
@@ -14,7 +14,7 @@ from sampan.lib.release import RELEASE
 # distributions (20.10.24+dfsg1). Some clients reject engines that appear too old. Sampan's version
 # uses hyphens, because cAdvisor rejects a version that contains N.N.N twice.
 REPORTED_VERSION = f"29.10.1+sampan{RELEASE.replace('.', '-')}"
-BUILDKIT_VERSION = f"v0.32.2+sampan{RELEASE}"  # the BuildKit that it was compared with
+BUILDKIT_VERSION = f"v0.32.2+sampan{RELEASE}"  # the BuildKit release it was tested against
 PLATFORM_NAME = "Sampan"
 
 _PREFIX = re.compile(r"/v([0-9.]+)(/.*)?")

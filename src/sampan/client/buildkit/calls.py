@@ -1,6 +1,6 @@
 """Call BuildKit services that need no session: one request, any number of responses.
 
-Each has a connection of its own, POST /grpc. Leaving early (an interrupt) drops it.
+Each call has its own connection (POST /grpc), which an interrupt closes.
 """
 
 import asyncio
@@ -19,7 +19,7 @@ Answer = TypeVar("Answer", bound=Message)
 
 
 def ask(client: Client, method: str, request: Message, kind: type[Answer]) -> list[Answer]:
-    """Call a method and return all answers. Raises CallFailed, and failures to connect."""
+    """Call a method and return all responses. Raises CallFailed and connection errors."""
     responses: list[Answer] = []
     ask_for_each(client, method, request, kind, responses.append)
     return responses
@@ -32,7 +32,7 @@ def ask_for_each(
     kind: type[Answer],
     take: Callable[[Answer], object],
 ) -> None:
-    """Call a method, and pass each answer to `take` as it comes. Raises as `ask`."""
+    """Call a method, and pass each response to `on_response`. Raises as `call_grpc`."""
     hijacked = open_upgraded(client, "/grpc", {})
     with closing(hijacked.stream):
         asyncio.run(converse(hijacked, method, request, kind, take))
@@ -45,7 +45,7 @@ async def converse(
     kind: type[Answer],
     take: Callable[[Answer], object],
 ) -> None:
-    """Send one gRPC request and pass each answer, decoded as `kind`, to `take`."""
+    """Send one gRPC request and pass each decoded response to `on_response`."""
     connection = GrpcConnection(Switched(hijacked), calls_out=True, methods={})
     running = asyncio.ensure_future(connection.run())
     try:

@@ -1,7 +1,7 @@
 """Local OCI layout directories, for images (`type=oci,tar=false`) and build caches.
 
-    blobs/sha256/<hex>    come first, each under its name when it is whole and has that digest
-    index.json            written at the end, from what the build answers; other images stay in it
+    blobs/sha256/<hex>    written first, each renamed into place once its digest is verified
+    index.json            written last, from the build's response; other images are retained
 
 Blob names are validated digests, so an engine cannot cause path traversal.
 """
@@ -44,7 +44,7 @@ _CHUNK = 1 << 20
 
 
 class LayoutStores:
-    """The service Content, for the directories in `paths`, by the names that the engine uses."""
+    """The gRPC Content service for the directories in `paths`, keyed by store id."""
 
     def __init__(self, paths: Mapping[str, str]) -> None:
         self._paths = paths
@@ -126,7 +126,7 @@ def find_cache(path: str, tag: str) -> str:
 
 
 def _enter(root: Path, top: Descriptor, names: list[dict[str, str]]) -> None:
-    """Rewrite the layout marker and index so that `names` point to `top`; keep other entries."""
+    """Rewrite the layout marker and index so that `names` point to `descriptor`; keep the rest."""
     others = [entry for entry in _read(root) if _select_names(entry) not in names]
     entries = [
         msgspec.structs.replace(top, annotations={**(top.annotations or {}), **name})
@@ -138,7 +138,7 @@ def _enter(root: Path, top: Descriptor, names: list[dict[str, str]]) -> None:
 
 
 def _read(root: Path) -> tuple[Descriptor, ...]:
-    """Return the manifests in an OCI layout's index; none if the index is missing."""
+    """Return the manifests in an OCI layout's index; () if the index is missing."""
     try:
         index = parse_manifest((root / INDEX).read_bytes(), mediatypes.OCI_INDEX)
     except FileNotFoundError:

@@ -16,7 +16,7 @@ from sampan.errors import Denied
 from sampan.lib.tar.file_entries import find_kind, make_entry
 from sampan.lib.tar.reader import TarEntry, TarKind
 
-CHUNK = 1 << 20  # engines take messages of 4 MiB at most
+CHUNK = 1 << 20  # engines accept messages of at most 4 MiB
 _LINKS = 255
 _MAGIC = re.compile(r"[*?\[\\]")
 
@@ -30,7 +30,7 @@ class UnreadableContext(Denied):
 
 
 class LocalTree:
-    """The files below `root` that one transfer asks for."""
+    """The files below `root` that one transfer requests."""
 
     def __init__(self, root: str, *, without: Sequence[str] = (), only: Sequence[str] = ()) -> None:
         self._root = os.path.realpath(root)
@@ -39,7 +39,7 @@ class LocalTree:
         self._seen: dict[tuple[int, int], str] = {}
 
     def entries(self) -> Iterator[TarEntry]:
-        """Yield the wanted entries, sorted, each directory before its contents."""
+        """Yield the requested entries, sorted, each directory before its contents."""
         yield from self._walk_below("", [])
 
     def content(self, entry: TarEntry) -> Iterator[bytes]:
@@ -93,7 +93,7 @@ class LocalTree:
                     yield below
 
     def _classify(self, path: str) -> tuple[bool, bool]:
-        """Return whether a path is wanted, and whether it leads to a wanted path."""
+        """Return whether a path is requested, and whether it is a parent of a requested path."""
         if self._wanted is None or "" in self._wanted:
             return True, False
         if any(path == pattern or path.startswith(f"{pattern}/") for pattern in self._wanted):
@@ -117,7 +117,7 @@ class LocalTree:
                 link = first
         return make_entry(path, file_stat, kind, link=link, owner=(0, 0))
 
-    # --- wanted paths -----------------------------------------------------------------------
+    # --- requested paths --------------------------------------------------------------------
 
     def _follow(self, only: Sequence[str]) -> set[str]:
         """Expand the patterns; return the matching paths and their symlink targets."""
@@ -127,13 +127,13 @@ class LocalTree:
         return followed
 
     def _walk(self, folder: str, rest: list[str], followed: set[str], links: int) -> None:
-        """Add to `followed` the paths below `folder` that match the pattern parts in `rest`."""
+        """Add the paths below `folder` that match the pattern's `parts` to `matched`."""
         if not rest:
             followed.add(folder)
             return
         first = rest[0]
         rest = rest[1:]
-        if "**" in first:  # any depth: more than is wanted does no harm
+        if "**" in first:  # any depth; sending extra files is harmless
             followed.add(folder)
             return
         if not _MAGIC.search(first):
@@ -151,7 +151,7 @@ class LocalTree:
     def _step(
         self, folder: str, name: str, rest: list[str], followed: set[str], links: int
     ) -> None:
-        """Continue the pattern walk into `name`, following at most `links` symbolic links."""
+        """Continue the pattern walk into `name`, following up to `symlinks_left` symlinks."""
         path = f"{folder}/{name}" if folder else name
         try:
             target = os.readlink(os.path.join(self._root, path))

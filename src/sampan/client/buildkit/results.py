@@ -22,13 +22,13 @@ _FILE = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW | os.O_CLOEXEC
 
 
 class DirectorySink:
-    """See rpc.filesync.Sink. Existing files stay, unless an entry has their name."""
+    """A file sync sink (rpc/filesync.py) for a directory. Replaces files with the same name."""
 
     def __init__(self, path: str) -> None:
         os.makedirs(path, exist_ok=True)
         self._root = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
         self._count = 0
-        self._files: dict[int, TarEntry] = {}  # asked for
+        self._files: dict[int, TarEntry] = {}  # files whose content was requested
         self._open: dict[int, int] = {}  # being written; few at a time
         self._folders: list[TarEntry] = []
         self._announced: set[str] = set()
@@ -38,7 +38,7 @@ class DirectorySink:
         return False
 
     def announce(self, entry: TarEntry, _said: bytes) -> int | None:
-        """Create an entry; for a regular file return the index under which its content comes."""
+        """Create an entry; for a regular file return the index of its content, else None."""
         index = self._count
         self._count += 1
         parts = strict_parts(entry.name)

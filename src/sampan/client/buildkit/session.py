@@ -4,12 +4,12 @@
     FileSend/DiffCopy   results, by the number of their exporter
     Auth/Credentials    for registries
     Secrets/GetSecret   values that the user gave, by id
-    SSH/CheckAgent, ForwardAgent    agents that the user lends, by id
+    SSH/CheckAgent, ForwardAgent    the SSH agents that the user forwards, by id
     Upload/Pull         a context from standard input
     Content/Read, Write blobs of build caches, and of an image that is to be a directory
     Health/Check
 
-Nothing else of this machine can be reached through it.
+The engine cannot reach anything else on this machine through the session.
 """
 
 import asyncio
@@ -79,7 +79,7 @@ class SessionServices:
         self._offer = offer
 
     def methods(self) -> dict[str, Handler]:
-        """Return the handlers for the parts of the offer that aren't empty, by method."""
+        """Return the handlers for the resources that are present, by gRPC method."""
         handlers: dict[str, Handler] = {
             wire.HEALTH: self._check_health,
             wire.FILES_IN: self._send_directory,

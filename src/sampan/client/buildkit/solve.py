@@ -44,7 +44,7 @@ def make_reference() -> str:
 def solve(
     client: Client, request: SolveRequest, offer: SessionOffer, *, on_status: OnStatus, tick: Tick
 ) -> Mapping[str, str]:
-    """Run a build, and return the exporters' answers. `tick` is called ten times a second.
+    """Run a build, and return the exporter response. `tick` is called ten times a second.
 
     Raises CallFailed with the engine's message, SessionLost, and connection errors.
     """
@@ -103,7 +103,7 @@ async def _solve(
     ticking = asyncio.ensure_future(_tick(tick))
     try:
         reply = await _ask(control, request)
-        await asyncio.wait([watching])  # the last lines
+        await asyncio.wait([watching])  # drain the remaining status updates
         return reply.ExporterResponse
     except SampanError:
         await asyncio.wait([watching], timeout=5)
@@ -122,7 +122,7 @@ def _convert_failure(error: Exception, path: str) -> SampanError:
 
 
 async def _ask(control: GrpcConnection, request: SolveRequest) -> SolveResponse:
-    """Call Control.Solve and return its reply when the build has ended."""
+    """Call Control.Solve and return its reply when the build has finished."""
     async with control.call(f"{CONTROL}Solve") as call:
         await call.send(encode(request))
         await call.finish()

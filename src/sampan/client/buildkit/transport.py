@@ -1,4 +1,4 @@
-"""A blocking stream to an engine under an asyncio protocol.
+"""An asyncio transport on top of a blocking stream to an engine.
 
 The client's streams (unix, TCP, TLS over memory buffers) block. gRPC needs both directions at once,
 so two threads move the bytes:
@@ -25,7 +25,7 @@ _READ_BYTES = 256 << 10
 
 
 class BridgedTransport(asyncio.Transport):
-    """Runs from `start` until either side closes."""
+    """A thread-backed transport that runs from `start` until either side closes."""
 
     def __init__(self, stream: SocketStream, protocol: asyncio.Protocol) -> None:
         super().__init__()
@@ -80,11 +80,11 @@ class BridgedTransport(asyncio.Transport):
                 self._stream.sendall(data)
                 self._call(self._written, len(data))
         except OSError:
-            pass  # the reading side ends too
+            pass  # the abort below also stops the reading thread
         self._stream.abort()
 
     def _call(self, function: Any, *arguments: object) -> None:
-        """Call a function on the event loop, unless the loop has ended."""
+        """Call a function on the event loop, unless the loop is closed."""
         try:
             self._loop.call_soon_threadsafe(function, *arguments)
         except RuntimeError:
@@ -96,7 +96,7 @@ class BridgedTransport(asyncio.Transport):
             self._protocol.data_received(data)
 
     def _written(self, size_bytes: int) -> None:
-        """Count sent bytes off the backlog, and resume the protocol once that is low."""
+        """Subtract sent bytes from the backlog, and resume the protocol once that is low."""
         self._waiting_bytes -= size_bytes
         if self._paused and self._waiting_bytes < HIGH_BYTES // 2:
             self._paused = False

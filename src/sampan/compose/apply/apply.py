@@ -70,7 +70,7 @@ class Apply:
         options: ApplyOptions,
     ) -> None:
         self._api = api
-        self.project = project  # with the files that were sent
+        self.project = project  # includes the uploaded files
         self.observed = observed
         self._progress = progress
         self.options = options
@@ -93,7 +93,7 @@ class Apply:
         self._waiting = ConditionWaiter(self._api, progress, self.options.wait_timeout_s)
 
     def run(self, plan: ProjectPlan) -> None:
-        """Execute the plan and record it in the history. Raises after running steps finish."""
+        """Execute and record the plan. After a failure, restart suspended containers and raise."""
         self._replaced = frozenset(
             action.container.id
             for action in plan.actions
@@ -130,7 +130,7 @@ class Apply:
             self._check_started_dependencies(plan)
 
     def prepare_for_engine(self, plan: ProjectPlan) -> None:
-        """Run the steps that affect no running container; the engine runs the others."""
+        """Run the steps that affect no running container; the engine performs the rest."""
         own = [action for action in plan.actions if action.subject is not Subject.CONTAINER]
         kept = [action for action in plan.actions if action.kind is ActionKind.KEEP]
         run_steps([self._make_step(replace(action, after=frozenset())) for action in own + kept])
@@ -175,7 +175,7 @@ class Apply:
         gather(checks)
 
     def _bring_up(self, plan: ProjectPlan) -> Sequence[PlanAction]:
-        """Create and start containers in one request if possible; return the remaining actions."""
+        """Try to run the plan with one create-and-start request; return the remaining actions."""
         pairs = find_pairs(self.project, plan)
         if not pairs:
             return plan.actions
@@ -296,7 +296,7 @@ class Apply:
             self._create(action, action.name)
 
     def recreate_container(self, action: PlanAction) -> None:
-        """Create the new container under an interim name, remove the old one, rename the new."""
+        """Create the new container under a temporary name, remove the old one, rename the new."""
         old = action.container
         assert old is not None
         if old.id in self._gone:
@@ -306,7 +306,7 @@ class Apply:
         with report_step(self._progress, name_container(action.name), "Recreate", "Recreated"):
             new = self._create(action, f"{old.id[:12]}_{action.name}", replaced=old)
             try:
-                if old.running:  # first: a hook may fail, or need the sharers
+                if old.running:  # hooks run first: they may fail, or need the sharers
                     run_hooks(self._api, old.service, old.id, hooks)
                 self._stop_sharers(old)
                 self._api.stop_container(old.id, self.options.stop_timeout_s)
@@ -376,7 +376,7 @@ class Apply:
         return container
 
     def _inject_at_once(self, service: ComposeService, container: str) -> None:
-        """Copy the files into a new container, or remove it: a later `start` sends no secret."""
+        """Copy the files into a new container, or remove it: a later `start` uploads no secrets."""
         try:
             inject(self._api, self.project, service, container)
         except BaseException:

@@ -29,7 +29,7 @@ class Pair(LightRecord, frozen=True):
 
 
 def find_pairs(project: Project, plan: ProjectPlan) -> Sequence[Pair]:
-    """Return the plan's containers, dependencies first; none unless all can go in one request."""
+    """Return the plan's containers, dependencies first; () unless all fit in one request."""
     ours = [action for action in plan.actions if action.subject is Subject.CONTAINER]
     ours = [action for action in ours if action.kind is not ActionKind.KEEP]
     creations = {action.name: action for action in ours if action.kind is ActionKind.CREATE}

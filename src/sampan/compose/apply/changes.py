@@ -33,7 +33,7 @@ def make_change_id() -> str:
 
 
 class ProjectChanges:
-    """The changes of one project. `last` is the last change as of the latest `read_head`."""
+    """The changes of one project. `last` is the last change as of the latest `refresh_head`."""
 
     def __init__(
         self, api: EngineApi, project: str, progress: Progress, warn: Callable[[str], None]
@@ -89,7 +89,7 @@ class ProjectChanges:
         query = [("error", error.partition("\n")[0][:1000])]
         return str(self._client.post(f"{self._path}/changes/{change}/finish", query)["Summary"])
 
-    # --- the engine takes the steps ---------------------------------------------------------------
+    # --- the engine performs the steps ------------------------------------------------------------
 
     def deploy(self, request: Json, *, is_attached: bool = False) -> None:
         """Run a deploy. Raises PlanOutdated before any change, and EngineError for a failure.
@@ -107,7 +107,7 @@ class ProjectChanges:
         self._follow_or_cancel(self._post("rollback", request), request["Id"])
 
     def join(self, change: str) -> None:
-        """Follow a running change to its end. Raises PlanOutdated if it has ended already."""
+        """Follow a running change to its end. Raises PlanOutdated if it has already finished."""
         self._follow(self._client.call("GET", f"{self._path}/changes/{change}"))
 
     def _post(self, route: str, request: Json) -> Response:
@@ -181,11 +181,15 @@ class ProjectChanges:
             "`sampan compose history` shows the result",
         )
 
-    # --- the client takes the steps ---------------------------------------------------------------
+    # --- the client performs the steps ------------------------------------------------------------
 
     @contextmanager
     def hold(self, request: Json) -> Iterator[None]:
-        """Hold the project's change lock during the block. Raises PlanOutdated."""
+        """Hold the project's change lock during the block, and report the result to the engine.
+
+        Raises PlanOutdated. After a SampanError in the block, prints the engine's summary as a
+        warning.
+        """
         with closing(self._post("changes", {**request, "Driver": "client"})) as response:
             events = self._client.objects(response)
             self._read_result(events)

@@ -1,8 +1,8 @@
-"""Waits for the conditions that `depends_on` and `--wait` ask of containers.
+"""Waits for the conditions that `depends_on` and `--wait` require of containers.
 
     service_started                  its start has been requested: nothing to wait for
     service_healthy                  all its containers are healthy
-    service_completed_successfully   all have ended with status 0
+    service_completed_successfully   all have exited with status 0
     running_or_healthy (--wait)      healthy where there is a health check, running elsewhere
 
 An unhealthy or exited container fails the wait immediately. A container in a restart loop fails it
@@ -140,7 +140,7 @@ class RestartWatch:
     def _count_restarts(
         self, member: AwaitedContainer, inspected: Json, reporter: StepReporter
     ) -> None:
-        """Report repeated exits. Raises DependencyFailed if they continue past EXITING_S."""
+        """Report repeated exits. Raises DependencyFailed if they continue for a minute."""
         count = int(inspected.get("RestartCount") or 0)
         times = count - self._first.setdefault(member.id, count)
         again = count > self._last.get(member.id, count)
@@ -189,7 +189,10 @@ class ConditionWaiter:
     def _check_once(
         self, member: AwaitedContainer, reporter: StepReporter, condition: str, exits: RestartWatch
     ) -> bool:
-        """Inspect a container, tell whether the condition holds, and report the outcome."""
+        """Inspect a container, report the outcome, and return whether the condition holds.
+
+        Raises DependencyFailed, with the engine's diagnosis appended.
+        """
         try:
             inspected = self._api.inspect_container(member.id)
             held = exits.judge(member, inspected, condition, reporter)

@@ -1,4 +1,4 @@
-"""The containers of each service while a plan is carried out.
+"""The containers of each service while a plan is executed.
 
 Initialized from the observed containers; steps on several threads then add and remove entries.
 """

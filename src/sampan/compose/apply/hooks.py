@@ -1,6 +1,6 @@
 """Commands that run in a container after its start and before its stop.
 
-Their output is shown where containers' output is; elsewhere only when a hook fails.
+Commands that show container output also show hook output. Others show it only if a hook fails.
 """
 
 from collections.abc import Callable, Iterator, Sequence
@@ -35,7 +35,7 @@ def run_hooks(
     hooks: Sequence[LifecycleHook],
     heard: Heard | None = None,
 ) -> None:
-    """Run hooks in the container in turn; `heard` gets each line of output. Raises SampanError."""
+    """Run hooks in the container in order; `on_output` gets each line. Raises SampanError."""
     for hook in hooks:
         lines: list[str] = []
 

@@ -45,13 +45,13 @@ def encode_content(file: FileObject) -> bytes:
 
 
 def inject(api: EngineApi, project: Project, service: ComposeService, container: str) -> None:
-    """Copy the secrets and configs that aren't bound files into the container."""
+    """Copy the secrets and configs that aren't bind-mounted into the container."""
     for archive, as_user in pack_injected(project, service):
         api.put_archive(container, "/", archive, copy_owner=as_user)
 
 
 def pack_injected(project: Project, service: ComposeService) -> Iterator[tuple[bytes, bool]]:
-    """Yield the archive of each copied file, and whether the container's user is to own it.
+    """Yield the archive of each copied file, and whether the container's user should own it.
 
     Raises InvalidArgument for an unset variable, and Unsupported for a read-only service.
     """

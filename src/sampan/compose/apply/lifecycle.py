@@ -39,7 +39,7 @@ class ProjectContainerVerbs(LightRecord, frozen=True):
         reverse: bool = False,
         limit: int = UNLIMITED,
     ) -> None:
-        """Call `act` for each container in threads: after its dependencies, or in `reverse`."""
+        """Call `action` for each container in threads: after its dependencies, or in `reverse`."""
         direct: dict[str, set[str]] = {}
         for container in containers:
             text = container.labels.get(DEPENDENCIES, "")
@@ -73,7 +73,7 @@ class ProjectContainerVerbs(LightRecord, frozen=True):
     def _report(
         self, container: ObservedContainer, begun: str, done: str
     ) -> AbstractContextManager[None]:
-        """Return a context that reports `begun` on entry, and `done` or an error on exit."""
+        """Return a context that reports the step's start, and its success or error on exit."""
         subject = name_container(container.name)
         return report_step(self.progress, subject, begun, done, failed=f"Error while {begun}")
 

@@ -75,7 +75,7 @@ def translate_devices(service: ComposeService) -> list[Json]:
 
 
 def _is_cdi(source: str, target: str) -> bool:
-    """Tell whether a device mapping names a CDI device instead of a path."""
+    """Return whether a device mapping names a CDI device instead of a path."""
     return CDI_SEPARATOR in source and not source.startswith("/") and source == target
 
 

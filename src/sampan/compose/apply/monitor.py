@@ -90,7 +90,7 @@ class ProjectMonitor:
         return change
 
     def take_after_ends(self, ended: Collection[str], grace_s: float) -> ContainerChange | None:
-        """Return the next change when nothing is running; None if no `ended` container restarts."""
+        """Return the next change when nothing is running; None if none of `exited` restarts."""
         change = self.take_next(grace_s)
         # an inspection waits for a start that is under way
         if change is None and not all(

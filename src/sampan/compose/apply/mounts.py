@@ -25,7 +25,7 @@ BIND = "bind"
 VOLUME = "volume"
 TMPFS = "tmpfs"
 IMAGE = "image"
-SENT_ENTRY = "content"  # the name of a sent path in its image
+SENT_ENTRY = "content"  # the name of an uploaded path in its image
 SECRETS_DIRECTORY = "/run/secrets/"
 _RECURSION = {
     "disabled": "NonRecursive",
@@ -57,7 +57,7 @@ def translate_mounts(
     image_volumes: frozenset[str],
     inherited: Sequence[Json],
 ) -> Mounts:
-    """Return a service's binds and mounts. Raises Unsupported for those of swarms or Windows."""
+    """Return a service's binds and mounts. Raises Unsupported for swarm or Windows types."""
     binds: list[str] = []
     mounts: dict[str, Json] = {}
     carried = {mount["Target"]: mount for mount in inherited}
@@ -102,7 +102,7 @@ def _mount_sent(project: Project, source: str, target: str) -> Json:
 
 
 def describe_sent_files(project: Project, service: ComposeService) -> str:
-    """Return the value of the label SENT_FILES, or "" if none of the service's files was sent.
+    """Return the value of the label SENT_FILES, or "" if the service has no uploaded files.
 
     Secrets get no digest: labels are widely visible, and a short password can be brute-forced.
     """
@@ -120,7 +120,7 @@ def describe_sent_files(project: Project, service: ComposeService) -> str:
 
 
 def _add_file(mounts: dict[str, Json], kind: str, file: FileObject, target: str) -> None:
-    """Add a read-only bind for a secret or config that is a file; refuse external ones."""
+    """Add a read-only bind for a secret or config file. Raises Unsupported if it is external."""
     if file.external:
         raise Unsupported(f"unsupported external {kind} {file.name}")
     if file.file:
@@ -151,14 +151,14 @@ def _format_bind(project: Project, volume: VolumeMount) -> str:
 
 
 def _needs_bind_options(bind: BindOptions | None) -> bool:
-    """Tell whether a bind has options that the short `Binds` form can't express."""
+    """Return whether a bind has options that the short `Binds` form can't express."""
     if bind is None:
         return False
     return not bind.create_host_path or bool(bind.propagation or bind.recursive)
 
 
 def name_images_by_id(service: ComposeService, ids: Mapping[str, str]) -> ComposeService:
-    """Return the service with mounted images named by id, so that a rebuild can be noticed."""
+    """Return the service with mounted images named by id, so that a rebuild is detected."""
     volumes = (
         replace(volume, source=ids.get(volume.source, volume.source))
         if volume.type == IMAGE

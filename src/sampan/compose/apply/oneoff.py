@@ -1,6 +1,6 @@
 """A one-off container: a service with changes from the command line. Pure.
 
-It has no restart policy and, unless asked for, none of the service's ports and no container name.
+It has no restart policy and, unless requested, none of the service's ports and no container name.
 Its name is PROJECT-SERVICE-run-<12 hex digits>, the digits being the beginning of its slug.
 """
 
@@ -48,7 +48,7 @@ def name_oneoff_container(project: Project, service: ComposeService, slug: str) 
 
 
 def apply_choices(service: ComposeService, choices: OneOff, base: str) -> ComposeService:
-    """Return the service with the choices of `run`; relative paths begin at `base`."""
+    """Return the service with the options of `run` applied; paths are relative to `base`."""
     changes: dict[str, Any] = {  # fields of Service, checked by its constructor
         "restart": "no",
         "container_name": "",

@@ -18,7 +18,7 @@ UNLIMITED = 0
 
 
 class ParallelStep(LightRecord, frozen=True):
-    """A named call that begins when the steps in `after` have ended; unknown names are ignored."""
+    """A named call that runs once the steps in `after` have finished; unknown names are ignored."""
 
     name: str
     run: Callable[[], object]
@@ -69,7 +69,7 @@ def run_steps(steps: Sequence[ParallelStep], limit: int = UNLIMITED) -> None:
 def _list_ready(
     waiting: Mapping[str, ParallelStep], unmet: Mapping[str, set[str]], room: int
 ) -> list[str]:
-    """Return the names of at most `room` waiting steps without unmet dependencies."""
+    """Return the names of at most `max_count` waiting steps without unmet dependencies."""
     return [name for name in waiting if not unmet[name]][: max(room, 0)]
 
 

@@ -1,6 +1,6 @@
-"""The events that are reported while a plan is carried out: one for each change of an object.
+"""The events that are reported while a plan is executed: one for each change of an object.
 
-The words are Docker Compose's (`Container x-web-1  Started`), because scripts look for them. The
+The messages are Docker Compose's (`Container x-web-1  Started`), because scripts look for them. The
 command line decides how they are shown.
 """
 
@@ -67,7 +67,7 @@ class StepReporter:
 def report_step(
     progress: Progress, subject: str, begun: str, done: str, *, failed: str = "Error"
 ) -> Iterator[None]:
-    """Report `begun`, then `done` after the block, or `failed` if it raises a SampanError."""
+    """Report `start_text`, then `done_text` after the block, or `error_text` on SampanError."""
     reporter = StepReporter(progress, subject)
     reporter.working(begun)
     try:

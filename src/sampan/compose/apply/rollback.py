@@ -36,8 +36,8 @@ class Rollback:
     `versions` holds the previous container of each replaced service. After a failed update or a
     rollback, the old container is already running, and `with_data` restores only the data. A
     service whose completion others await, such as a migration, gets its previous container but is
-    not run. `left_ahead` lists services that keep their version although the data is restored to
-    its state before their migration.
+    not run. `not_rolled_back` lists services that keep their version although the data is restored
+    to its state before their migration.
     """
 
     def __init__(self, api: EngineApi, name: str, names: list[str], *, with_data: bool) -> None:
@@ -110,7 +110,11 @@ class Rollback:
                 self.versions[service] = formers[service]
 
     def return_data(self, *, dry_run: bool) -> Json:
-        """Restore the data from snapshots and return the engine's DataRollbackResult."""
+        """Restore the data from snapshots and return the engine's DataRollbackResult.
+
+        Does nothing if the rollback restores no data. Records the containers' start times, so that
+        `restore_containers` can detect a restart in between.
+        """
         numbers = {
             container.id: self._changes[container.service]["Number"] for container in self._chosen
         }
@@ -140,7 +144,7 @@ class Rollback:
             stopped = [container.id for container in self.replaced if self._stops_first(container)]
             for identifier in stopped:
                 api.stop_container(identifier)
-            # One-shots come last: they stay `created`, which is no sign of a killed rollback.
+            # One-shots come last: they always remain `created`, so they can't mark an interruption.
             in_order = sorted(self.replaced, key=lambda going: going.service in self.migrations)
             for container in in_order:
                 service = project and project.all_services().get(container.service)
@@ -155,7 +159,7 @@ class Rollback:
                 # A stopped container may be the crashed version that is being rolled back.
                 elif self._has_data or container.id in stopped or not container.alive:
                     starts[container.name] = pauses
-            # last: unstarted containers mark an interrupted rollback
+            # Start them last: unstarted containers are the sign of an interrupted rollback.
             self._start_all(starts, progress)
         if run_again:
             raise Conflict(
@@ -250,9 +254,9 @@ def check_sources(
 
 
 def _list_lost_sources(former: Json, present: Mapping[str, str], facts: Json) -> set[str]:
-    """Return the previous container's missing files and moved directories, according to `facts`.
+    """Return the previous container's missing files and moved directories, per `file_report`.
 
-    `present` has the sources of its successor's bind mounts, by target.
+    `current_binds` has the sources of its successor's bind mounts, by target.
     """
     lost = {path for path in former["MountedFiles"] if path in facts["Absent"]}
     for target, source in former["Binds"].items():
@@ -322,7 +326,7 @@ def _make_request(former: Json, container: ObservedContainer, present: Json) -> 
     """Adapt the previous container's create request to the replica that it replaces.
 
     The replica keeps its number, name, anonymous volumes and references to other containers.
-    `present` is its current HostConfig.
+    `current_host_config` is the replica's HostConfig.
     """
     config = former["Config"]
     host = dict(config["HostConfig"])

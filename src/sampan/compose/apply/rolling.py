@@ -1,4 +1,4 @@
-"""Have the engine replace a container, and note such changes in the project's history.
+"""Ask the engine to replace a container, and record such changes in the project's history.
 
 The engine completes or reverts the replacement even without the client. It waits where a service
 needs the client: to copy secrets and configs, and to run hooks.
@@ -49,7 +49,7 @@ def replace_container(
 def _follow_stages(
     api: EngineApi, reporter: StepReporter, name: str, request: Json, pauses: Pauses
 ) -> str:
-    """Request a replacement, run the `pauses` callbacks, and return the new container's ID.
+    """Request a replacement, run the stage callbacks, and return the new container's ID.
 
     Callback errors are passed to the engine. Raises EngineError if the replacement fails, and
     Unavailable if the stream ends early.
@@ -112,9 +112,10 @@ def record_change(
     *,
     is_rolling: bool = True,
 ) -> Iterator[None]:
-    """Put those of the containers that the block replaces into the project's history.
+    """Record the containers that the block replaces, and its failure, in the project's history.
 
-    The engine first takes snapshots of the data of those in `saved`, and of their dependencies.
+    The engine first snapshots the data of the containers in `snapshot_ids` and their dependencies.
+    Nothing is recorded without a `command`, containers or engine support.
     """
     body = {
         "Command": command,
@@ -128,6 +129,6 @@ def record_change(
     try:
         yield
     except SampanError as error:
-        with suppress(SampanError):  # also drops those that are still there
+        with suppress(SampanError):  # the engine also drops containers that weren't replaced
             api.note_change(project, {"Error": error.message.partition("\n")[0]})
         raise

@@ -1,4 +1,4 @@
-"""Sends the files that plan/sending.py has chosen, and returns the project that uses them.
+"""Uploads the files that plan/sending.py has selected, and returns the project that uses them.
 
 Each mounted path becomes an image `PROJECT-files:TAG` with the single entry `content`, so history,
 prune and backup treat the files like any image. A label holds the digest of the files, and the

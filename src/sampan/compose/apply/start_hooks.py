@@ -1,6 +1,6 @@
 """Run a service's `pre_start` hooks, each in a container with the mounts of the first replica.
 
-The container of a hook that failed stays for inspection, until the next attempt or `down`.
+The container of a hook that failed is retained for inspection, until the next attempt or `down`.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -30,7 +30,7 @@ def list_start_hooks(
 ) -> Iterator[tuple[str, ComposeService]]:
     """Yield the container name and the definition of each `pre_start` hook.
 
-    A hook gets the service's newly sent files, because the replica may still have the old ones.
+    A hook gets the service's newly uploaded files, because the replica may still have the old ones.
     """
     sent = [volume for volume in service.volumes if is_sent(project, volume)]
     for index, hook in enumerate(list_hook_containers(service)):
@@ -86,7 +86,7 @@ class StartHooks(LightRecord, frozen=True):
                 self.api.remove_container(container, volumes=True)
 
     def _create(self, name: str, hook: ComposeService, replica: str) -> str:
-        """Create a hook's container in place of what an earlier attempt left; return its id."""
+        """Create a hook's container and return its id; remove any left by an earlier attempt."""
         for old in self.api.list_containers([f"{labels.PROJECT}={self.project.name}", labels.HOOK]):
             if f"/{name}" in old["Names"]:
                 self.api.remove_container(old["Id"], force=True)

@@ -45,7 +45,7 @@ def translate_hooks(service: ComposeService) -> Json:
 
 
 def translate_files(project: Project, service: ComposeService) -> list[Json]:
-    """Return the archives of a service's copied secrets and configs. Raises as `inject` does."""
+    """Return the archives of a service's copied secrets and configs. Raises as `pack_injected`."""
     return [
         {"Content": encode_bytes(archive), "AsUser": as_user}
         for archive, as_user in pack_injected(project, service)
@@ -76,7 +76,7 @@ class TargetBuilder:
     def build(self, checked: frozenset[str]) -> Json:
         """Return the target. New containers of `checked` services must become ready.
 
-        If the client takes the steps, the target only says which containers change.
+        If the client performs the steps, the target only says which containers change.
         """
         project = self._project
         options = self._apply.options

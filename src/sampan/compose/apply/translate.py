@@ -1,8 +1,8 @@
 """Translates a service into the body of a container's create request.
 
 Pure: everything that must be known of the engine (ids of other containers, the image, volumes to
-carry over) is an argument. Keys that can't be honoured outside a swarm or on this engine are
-refused here by name.
+carry over) is an argument. Keys that are unsupported outside a swarm or on this engine are rejected
+here by name.
 """
 
 from collections.abc import Mapping, Sequence
@@ -35,8 +35,8 @@ class CreateInputs(LightRecord, frozen=True, kw_only=True):
     """The inputs of a create request besides the project.
 
     `links` are names of containers by service. `image` is the image's id, `image_volumes` the paths
-    it declares. `replaces` names the container whose place this one takes, and `slug` marks a
-    one-off container. `aliases` says whether the service's names on its networks lead to it.
+    it declares. `replaces` names the container that this one replaces, and `slug` marks a
+    one-off container. `aliases` says whether the service's network aliases resolve to it.
     """
 
     number: int = 1
@@ -45,7 +45,7 @@ class CreateInputs(LightRecord, frozen=True, kw_only=True):
     config_hash: str = ""
     image: str = ""
     image_volumes: frozenset[str] = frozenset()
-    inherited: Sequence[Json] = ()  # the mounts of the volumes of the container that is replaced
+    inherited: Sequence[Json] = ()  # the replaced container's volume mounts
     links: Mapping[str, Sequence[str]] = {}
     replaces: str = ""
     aliases: bool = True
@@ -57,7 +57,7 @@ class NotHonoured(Unsupported):
 
 
 def check_supported(service: ComposeService) -> None:
-    """Raise NotHonoured for unsupported keys, InvalidArgument for an incomplete health check."""
+    """Raise UnsupportedServiceKey, or InvalidArgument for an incomplete health check."""
     test = service.healthcheck
     if test is not None and test.start_interval is not None and test.start_period is None:
         raise InvalidArgument(
@@ -269,7 +269,7 @@ def list_links(project: Project, service: ComposeService, around: CreateInputs) 
 
 
 def make_endpoints(project: Project, service: ComposeService, around: CreateInputs) -> Json:
-    """Return the endpoint settings by real network name; none if `network_mode` is set.
+    """Return the endpoint settings by real network name; {} if `network_mode` is set.
 
     The service's `mac_address` belongs to the network with the highest priority.
     """

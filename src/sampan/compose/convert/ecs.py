@@ -1,9 +1,10 @@
-"""A project -> one ECS task definition, as RegisterTaskDefinition takes it.
+"""Converts a project to one ECS task definition, in the format of RegisterTaskDefinition.
 
-One task holds all containers, as one machine does with Compose: only within a task do conditions
-of `depends_on` exist. The network mode is `bridge` (launch type EC2): there containers keep their
-own ports and find those they depend on by name, through links; in `awsvpc`, Fargate's only mode,
-all share one address and no names. Containers: ecs_container; volumes: ecs_volumes.
+One task holds all containers, as one host does with Compose, because `depends_on` conditions exist
+only within a task. The network mode is `bridge` (launch type EC2), where containers keep their own
+ports and resolve their dependencies by name, through links. In `awsvpc`, Fargate's only mode, all
+containers share one address and have no names. See ecs_container for containers and ecs_volumes for
+volumes.
 """
 
 import re
@@ -15,7 +16,7 @@ from sampan.compose.model.attributes import DeployPlacement
 from sampan.compose.model.model import Project
 
 Manifest = dict[str, object]
-MOST_CONTAINERS = 10  # of a task definition: one of ECS's fixed quotas
+MOST_CONTAINERS = 10  # per task definition; a fixed ECS quota
 _NOT_FAMILY = re.compile(r"[^A-Za-z0-9_-]+")
 _ARCHITECTURES = {"amd64": "X86_64", "x86_64": "X86_64", "arm64": "ARM64", "aarch64": "ARM64"}
 _DEPLOY_REASONS = {

@@ -47,7 +47,7 @@ REASONS = {
     "stop_signal": "set STOPSIGNAL in the image",
 }
 OTHER = "no equivalent in ECS"
-RESERVED_MIB = 128  # when the file sets no limit: ECS demands one
+RESERVED_MIB = 128  # when the file sets no limit: ECS requires a value
 LEAST_MIB = 6
 LONGEST_STOP_S = 120
 DRIVERS = {"json-file", "syslog", "journald", "gelf", "fluentd", "awslogs", "splunk", "awsfirelens"}
@@ -136,7 +136,7 @@ def _convert_image(project: Project, service: ComposeService, report: Conversion
 def _convert_secrets(
     project: Project, service: ComposeService, report: ConversionReport
 ) -> list[dict[str, str]]:
-    """Convert a service's secrets to ECS variables; report secrets and configs as lost."""
+    """Convert a service's secrets to ECS variables; report secrets and configs as dropped."""
     for config in service.configs:
         report.dropped(
             service.name,

@@ -1,4 +1,4 @@
-"""linuxParameters of a container definition: memory file systems, capabilities, devices, swap."""
+"""linuxParameters of a container definition: tmpfs mounts, capabilities, devices, swap."""
 
 from typing import Any
 
@@ -15,7 +15,7 @@ KEYS = frozenset(
         *("shm_size", "tmpfs"),
     )
 )
-TMPFS_MIB = 64  # ECS demands a size, Compose doesn't
+TMPFS_MIB = 64  # ECS requires a size, Compose doesn't
 _PERMISSIONS = {"r": "read", "w": "write", "m": "mknod"}
 
 

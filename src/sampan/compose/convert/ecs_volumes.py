@@ -3,7 +3,7 @@
 named volume   dockerVolumeConfiguration, shared by the tasks of one machine
 anonymous      a volume of the task
 bind           host path
-tmpfs          linuxParameters (ecs_container)
+tmpfs          linuxParameters (ecs_linux)
 """
 
 import re

@@ -1,4 +1,4 @@
-"""A project -> Kubernetes manifests.
+"""Converts a project to Kubernetes manifests.
 
     Service -> Deployment | DaemonSet | Job      kubernetes_workload, _container, _security,
                                                  _placement

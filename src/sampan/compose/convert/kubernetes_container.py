@@ -85,7 +85,7 @@ def convert_pre_start(scope: KubernetesScope, service: ComposeService, name: str
 
 
 def _escape_words(words: tuple[str, ...] | None) -> list[str]:
-    """Escape the dollar signs that Kubernetes would expand in a command's words."""
+    """Escape the dollar signs that Kubernetes would expand in a command's arguments."""
     return [escape_dollars(word) for word in words or ()]
 
 
@@ -113,7 +113,7 @@ def _convert_environment(scope: KubernetesScope, service: ComposeService) -> lis
     variables = []
     for name, text in service.environment.items():
         if text is None:
-            continue  # not set where the file was loaded: the container doesn't have it either
+            continue  # unset on the client, so also unset in the container
         if is_variable(name):
             variables.append({"name": name, "value": escape_dollars(text)})
         else:
@@ -137,7 +137,7 @@ def _convert_ports(service: ComposeService) -> list[Manifest]:
             port["hostPort"] = int(published.published.partition("-")[0] or number)
             port |= {"hostIP": published.host_ip} if published.host_ip else {}
         elif service.network_mode == "host":
-            port["hostPort"] = number  # the API demands it of pods in the node's network
+            port["hostPort"] = number  # the API requires it for pods with hostNetwork
         ports.append(port)
     return ports
 

@@ -1,8 +1,8 @@
-"""Configs, secrets, env files and mounted single files -> ConfigMaps and Secrets.
+"""Converts configs, secrets, env files and mounted single files to ConfigMaps and Secrets.
 
 A config or secret is one object with one key, mounted by `subPath` where Compose would put it.
-Where the content can't be had (external, a driver's, a missing file) no object is written: the
-reference stays and the report says what must exist first.
+If the content is unavailable (external, provided by a driver, or a missing file), no object is
+written. The reference remains, and the report says what must exist first.
 """
 
 import base64
@@ -19,7 +19,7 @@ CONTENT = {"configs": "ConfigMap", "secrets": "Secret"}
 
 
 class FileManifests:
-    """The ConfigMaps and Secrets of a project; each is made when it is first mounted."""
+    """The ConfigMaps and Secrets of a project; each is created when it is first mounted."""
 
     def __init__(self, scope: KubernetesScope) -> None:
         self._scope = scope

@@ -1,9 +1,9 @@
-"""Ports and names of a service -> Services.
+"""Converts a service's ports and names to Kubernetes Services.
 
-<name>            what the other pods ask for: ClusterIP with every port, or headless
-                  (`clusterIP: None`) when the file names none: then any port is reachable
-<alias>           the same once more for network aliases and container names
-<name>-published  LoadBalancer or NodePort: the published ports
+    <name>            the name that other pods resolve: ClusterIP with every port, or headless
+                      (`clusterIP: None`) if the file lists no port, so that any port is reachable
+    <alias>           the same for each network alias and container name
+    <name>-published  LoadBalancer or NodePort: the published ports
 """
 
 from sampan.compose.convert.kubernetes_scope import NODE_PORT, KubernetesScope, Manifest

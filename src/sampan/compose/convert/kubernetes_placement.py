@@ -1,4 +1,4 @@
-"""Platform and deploy.placement -> nodeSelector, affinity and topology spread of pods."""
+"""Converts `platform` and `deploy.placement` to a nodeSelector, affinity and topology spread."""
 
 import re
 
@@ -84,7 +84,7 @@ def _convert_spread(scope: KubernetesScope, service: ComposeService) -> list[Man
 def _make_spread_constraint(
     scope: KubernetesScope, service: ComposeService, key: str, otherwise: str
 ) -> Manifest:
-    """Spread the pods over the node label `key`; `otherwise` is `whenUnsatisfiable`."""
+    """Return a constraint that spreads the pods over the node label `key`."""
     return {
         "maxSkew": 1,
         "topologyKey": key,

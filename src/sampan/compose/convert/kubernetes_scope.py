@@ -18,13 +18,13 @@ class KubernetesScope:
         self, source: ConversionSource, service_type: str, *, volumes_at_root: bool = False
     ) -> None:
         self.source = source
-        self.service_type = service_type  # of the Services that publish ports
+        self.service_type = service_type  # for the Services that publish ports
         self.volumes_at_root = volumes_at_root  # mount a claim's root, not a subdirectory
         self.report = ConversionReport()
         self.services = UniqueLabels()
-        self.files = UniqueLabels()  # of ConfigMaps and Secrets
+        self.files = UniqueLabels()  # names of ConfigMaps and Secrets
         self.claims = UniqueLabels()
-        self.aliases: set[str] = set()  # names of Services besides those of the services
+        self.aliases: set[str] = set()  # names of the Services created for aliases
 
     @property
     def project(self) -> Project:

@@ -1,4 +1,4 @@
-"""User, capabilities, profiles and namespaces of a service -> security contexts."""
+"""Converts a service's user, capabilities, profiles and namespaces to security contexts."""
 
 from sampan.compose.convert.kubernetes_scope import Manifest
 from sampan.compose.convert.report import ConversionReport, drop_empty
@@ -65,7 +65,7 @@ def _convert_options(service: ComposeService, report: ConversionReport) -> Manif
         name, _, value = text.replace("=", ":", 1).partition(":")
         match name, value:
             case "no-new-privileges", ("" | "true"):
-                # the API refuses false for a container that is privileged anyhow
+                # The API rejects false for a privileged container.
                 security_context |= (
                     {} if service.privileged else {"allowPrivilegeEscalation": False}
                 )

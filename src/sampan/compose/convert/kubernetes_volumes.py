@@ -1,4 +1,4 @@
-"""Mounts of a service -> volumes of its pod and mounts of its container, and the claims they need.
+"""Converts a service's mounts to pod volumes, volume mounts and PersistentVolumeClaims.
 
 named volume        directory `data` of a PersistentVolumeClaim (ReadWriteOnce for one pod, else
                     ReadWriteMany)
@@ -64,7 +64,7 @@ class PodVolumes:
         self._scope.report.changed(self._service.name, key, reason)
 
     def _add(self, seed: str, volume: Manifest, path: str, **mount: object) -> None:
-        """Add a volume, named after `seed`, and its mount at `path`; report an unusable path."""
+        """Add a volume, named after `name_hint`, and its mount; report an unusable path."""
         if any(existing["mountPath"] == path for existing in self.mounts):
             self._report_dropped(f"volumes.{path}", "mounted twice at the same path")
             return
@@ -157,7 +157,7 @@ class PodVolumes:
         self._add_memory(f"tmpfs-{path}", path, size)
 
     def _add_memory(self, seed: str, path: str, size_bytes: int) -> None:
-        """Mount an in-memory emptyDir at `path`, with a name derived from `seed`."""
+        """Mount an in-memory emptyDir at `path`, with a name derived from `name_hint`."""
         limit = format_memory(size_bytes) if size_bytes > 0 else ""
         self._add(seed, {"emptyDir": drop_empty({"medium": "Memory", "sizeLimit": limit})}, path)
 

@@ -1,4 +1,4 @@
-"""A service -> Deployment, DaemonSet or Job.
+"""Converts a service to a Deployment, DaemonSet or Job.
 
 deploy.mode global                          DaemonSet
 *-job, awaited by service_completed_..., or
@@ -180,7 +180,7 @@ def _make_pod(
     grace = service.stop_grace_period
     pod: Manifest = drop_empty({"initContainers": convert_pre_start(scope, service, name)})
     pod["containers"] = [convert_container(scope, files, service, volumes.mounts)]
-    # variables like WEB_PORT for every Service would get in the way of the application's own
+    # Service link variables such as WEB_PORT would conflict with the application's own.
     pod["enableServiceLinks"] = False
     pod |= drop_empty({"volumes": volumes.volumes, **_convert_dns(scope.report, service)})
     pod |= security.convert_pod_security(service, scope.report)

@@ -1,13 +1,13 @@
 """Names and texts that Kubernetes accepts: DNS labels, label keys, file and variable names.
 
-Services are found by name. A name that isn't a DNS label (RFC 1035: it must begin with a letter)
-changes what other services must look for, which the caller reports.
+Services are resolved by name. A name that isn't a DNS label (RFC 1035: it must begin with a letter)
+changes the name that other services must use, which the caller reports.
 """
 
 import re
 
-LONGEST = 63  # of a DNS label
-ROOM = 52  # leaves room for a suffix of ours
+LONGEST = 63  # RFC 1035
+ROOM = 52  # leaves room for a suffix such as -published
 _NOT_DNS = re.compile(r"[^a-z0-9]+")
 _PART = re.compile(r"^[A-Za-z0-9](?:[-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$")
 _DOMAIN = re.compile(r"^[a-z0-9](?:[-a-z0-9.]*[a-z0-9])?$")
@@ -30,7 +30,7 @@ class UniqueLabels:
         self._given: dict[str, str] = {}
 
     def of(self, text: str, key: str = "") -> str:
-        """Return the label for `key` (by default the text itself), made from `text`."""
+        """Return the label of `key` (default: `text`), deriving it from `text` on first use."""
         key = key or text
         if key not in self._given:
             base = make_dns_label(text)
@@ -60,7 +60,7 @@ def is_file_key(text: str) -> bool:
 
 
 def is_variable(text: str) -> bool:
-    """Tell whether Kubernetes accepts the text as an environment variable's name."""
+    """Return whether Kubernetes accepts the text as an environment variable's name."""
     return bool(_VARIABLE.match(text)) and not text.startswith("..") and text != "."
 
 

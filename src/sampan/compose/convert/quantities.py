@@ -26,5 +26,5 @@ def to_mebibytes(size_bytes: int) -> int:
 
 
 def to_whole_seconds(duration_ns: int, least: int = 1) -> int:
-    """Round a duration up to whole seconds, with a minimum of `least`."""
+    """Round a duration up to whole seconds, but not below `minimum`."""
     return max(least, math.ceil(duration_ns / 1_000_000_000))

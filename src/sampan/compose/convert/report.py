@@ -3,9 +3,9 @@
     dropped   the manifests don't have it: the application may behave differently
     changed   they have it in another form, or somebody must do something first
 
-Each entry names the service (empty: the project), the key as it stands in the Compose file, and the
-reason. `rest` reports every service key that no converter has handled, so that nothing is lost
-silently, future keys included.
+Each entry names the service (empty: the project), the key as written in the Compose file, and the
+reason. `add_unhandled` reports every service key that no converter has handled, so that nothing is
+lost silently, future keys included.
 """
 
 from collections.abc import Callable, Iterable, Mapping
@@ -19,7 +19,7 @@ DROPPED = "dropped"
 CHANGED = "changed"
 Read = Callable[[str], bytes | None]  # returns a file's content, or None if unavailable
 
-# keys that say how to work on the project, not what runs
+# Keys that configure the tooling, not the running containers.
 UNSEEN = frozenset(
     ("name", "extensions", "profiles", "attach", "develop", "label_file", "env_file", "scale")
 )
@@ -103,7 +103,7 @@ class ConversionReport:
 
 
 def drop_empty(tree: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the mapping without None and empty values; 0 and False stay."""
+    """Return the mapping without None and empty values; 0 and False are retained."""
     return {
         key: value
         for key, value in tree.items()

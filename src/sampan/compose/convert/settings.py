@@ -1,7 +1,7 @@
 """Settings that several keys of a service decide together, for every converter.
 
 Compose has two ways to state most limits (`mem_limit` and `deploy.resources.limits.memory`). The
-loader has checked that they agree, and `deploy` counts first here.
+loader has checked that they agree, and `deploy` takes precedence here.
 """
 
 from sampan.compose.convert.report import ConversionReport
@@ -35,7 +35,7 @@ class ServiceLimits(LightRecord, frozen=True, kw_only=True):
 
 
 class Restart(LightRecord, frozen=True, kw_only=True):
-    """A restart policy: `condition` is no, any or on-failure; `stated` is false by default."""
+    """A restart policy: `condition` is no, any or on-failure; `stated` if the file sets it."""
 
     condition: str = "any"
     attempts: int | None = None

@@ -1,4 +1,4 @@
-"""Loads a project to convert, keeping apart what its env files set.
+"""Loads a project to convert, keeping the variables of its env files separate.
 
 Only this module of the package reads files; the others use `ConversionSource.read`.
 """

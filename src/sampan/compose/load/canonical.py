@@ -1,9 +1,9 @@
-"""Short syntax -> long syntax, and the defaults that belong to it.
+"""Converts short syntax to long syntax, and adds the long syntax's defaults.
 
-After `Canonical` every key of a tree has one form: ports, volumes, secrets, env files are lists of
-mappings, `depends_on` and `networks` mappings. `set_defaults` then adds what was left out where
-Docker Compose writes it. `lenient` leaves alone what can't be parsed: text that still contains
-variables.
+After `LongSyntaxExpander`, every key of a tree has one form: ports, volumes, secrets and env files
+are lists of mappings, and `depends_on` and `networks` are mappings. `set_defaults` then adds the
+defaults that Docker Compose writes. With `lenient`, values that can't be parsed, such as text that
+still contains variables, are left unchanged.
 """
 
 import posixpath

@@ -1,4 +1,4 @@
-"""A canonical tree -> the records of `model`.
+"""Decodes a canonical tree into the records of `model`.
 
 Field types determine how a value is decoded: sizes, durations and octal modes by their classes,
 numbers and booleans from interpolated strings, and mappings from `KEY=VALUE` lists. `_SPECIAL`
@@ -69,7 +69,7 @@ def _get_field_types(kind: type[ModelRecord]) -> dict[str, Any]:
 
 def _read(kind: Any, value: Any, path: Path) -> Any:
     """Convert a value to the field type `kind`."""
-    if kind is str or kind is int:  # most values; ranges of ports have them by the thousand
+    if kind is str or kind is int:  # fast path: a port range has thousands of these
         return None if value is None else _read_scalar(kind, value)
     origin = get_origin(kind)
     if origin in {Union, types.UnionType}:
@@ -153,7 +153,7 @@ def _read_scalar(kind: Any, value: Any) -> Any:
 
 
 def _read_number(value: Any) -> int:
-    """Convert a value to an int; refuse booleans and fractions."""
+    """Convert a value to an int. Raises TypeError for booleans and fractions."""
     if isinstance(value, bool) or (isinstance(value, float) and not value.is_integer()):
         raise TypeError(f"expected a whole number, got {format_scalar(value)}")
     return int(value)

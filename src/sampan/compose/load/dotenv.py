@@ -1,10 +1,10 @@
 """`.env` files in Compose's grammar, and the raw one of `docker run --env-file`.
 
 NAME=value            up to the end of the line or ` #`, variables replaced
-NAME='value'          as it stands, may span lines
+NAME='value'          literal, may span lines
 NAME="value"          escapes (\\n, \\", \\$ ...) and variables replaced, may span lines
 NAME: value           the same as with =
-NAME                  taken from the surroundings, left out when unset there
+NAME                  taken from the environment, and omitted if unset there
 export NAME=value     the word export is skipped
 # comment
 """
@@ -50,8 +50,8 @@ def read(
 ) -> None:
     """Add an env file's variables to `values`. Raises InvalidArgument.
 
-    Later lines see earlier ones, and `lookup` wins over them. `unset` is called with each unknown
-    variable.
+    Later lines see earlier ones, and `lookup` wins over them. `on_unset` is called with each
+    unknown variable.
     """
     if form not in {"", ".env", "raw"}:
         raise InvalidArgument(f'unsupported env_file format "{form}"')

@@ -1,6 +1,6 @@
 """Environment files: the project's `.env`, and the services' `env_file` and `label_file`.
 
-Nothing here looks at the process's own environment: it comes in as a mapping.
+Nothing here reads `os.environ`: the environment is passed in as a mapping.
 """
 
 from collections.abc import Mapping, Sequence

@@ -1,6 +1,6 @@
 """`extends`: a service that begins as a copy of another one, of this file or of another.
 
-The base is merged first, its own `extends` included; what the extending service says goes on top.
+The base is merged first, its own `extends` included; the extending service's keys override it.
 `!reset` and `!override` of the extending file act on the copy.
 """
 
@@ -34,7 +34,7 @@ def apply_extends(here: Base, load: LoadBase) -> None:
 
 
 def reset(tree: Any, resets: tuple[Path, ...]) -> None:
-    """Remove the paths from `tree` where it has them."""
+    """Remove the paths from `tree` in place, ignoring missing ones."""
     for path in resets:
         place = tree
         for key in path[:-1]:
@@ -44,7 +44,7 @@ def reset(tree: Any, resets: tuple[Path, ...]) -> None:
 
 
 def _extend_service(name: str, here: Base, load: LoadBase, trail: Trail) -> Any:
-    """Return the service merged over the one that it extends, recursively."""
+    """Merge the service over its base, recursively; store the result and return it."""
     service = here.services.get(name)
     path = ("services", name)
     if service is None:
@@ -84,7 +84,7 @@ def _parse_reference(value: Any, name: str) -> tuple[str, str | None]:
 
 
 def _extend_trail(trail: Trail, file: str, reference: str, path: Path) -> Trail:
-    """Return the trail of `extends` with one more step. Raises BadKey for a cycle."""
+    """Return the chain of `extends` with one more step. Raises BadKey for a cycle."""
     here = (file, reference)
     if here in trail:
         lines = ["Circular reference:", f"  {trail[0][1]} in {trail[0][0]}"]

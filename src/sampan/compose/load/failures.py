@@ -39,7 +39,7 @@ class BadSyntax(ComposeError):
 class BadKey(ComposeError):
     """An invalid value at `path`.
 
-    The message is the path, `joint` and `problem`; with `whole`, it is only `problem`.
+    The message is the path, `separator` and `problem`; with `omit_path`, it is only `problem`.
     """
 
     def __init__(self, path: Path, problem: str, *, joint: str = ": ", whole: bool = False) -> None:

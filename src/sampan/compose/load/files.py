@@ -1,4 +1,4 @@
-"""A project's files, directory and name, decided as by Docker Compose."""
+"""Determines a project's files, directory and name, as Docker Compose does."""
 
 import os.path
 import re
@@ -36,7 +36,7 @@ class ProjectFiles(LightRecord, frozen=True):
     environment: dict[str, str]
     env_files: tuple[str, ...]
     warnings: tuple[str, ...]
-    read_env_files: tuple[str, ...]  # absolute, with each `.env`
+    read_env_files: tuple[str, ...]  # absolute paths, including default `.env` files
 
 
 class FileChoices(LightRecord, frozen=True, kw_only=True):

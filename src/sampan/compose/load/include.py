@@ -35,7 +35,7 @@ def apply_include(
     trail: tuple[str, ...],
     load: LoadModel,
 ) -> None:
-    """Replace the tree's `include` by the included objects; `trail` are the including files."""
+    """Replace the tree's `include` by the included objects; `chain` lists the including files."""
     entries = tree.pop("include", None)
     if entries is None:
         return
@@ -59,7 +59,7 @@ def _read_entry(
     trail: tuple[str, ...],
     place: tuple[str, ...],
 ) -> Included:
-    """Resolve an `include` entry to files, directory and environment; refuse cycles."""
+    """Resolve an `include` entry to files, directory and environment. Raises BadKey."""
     long = {"path": entry} if isinstance(entry, str) else entry
     if not isinstance(long, dict) or not long.get("path"):
         raise BadKey(place, "missing property 'path'", joint=" ")

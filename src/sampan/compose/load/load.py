@@ -3,8 +3,8 @@
     files -> trees (read, interpolate, extends, include, merge, schema, canonical, checks, paths)
           -> normalise -> decode -> profiles, consistency, selection -> environment -> Project
 
-Each step is a module of its own and pure but for the files it reads; this one only puts them in
-order. Everything that is wrong with a file raises a `ComposeError` with file, line and key.
+Each step is a separate module, and is pure except for the files that it reads. This module only
+runs them in order. Any error in a file raises a `ComposeError` with file, line and key.
 """
 
 import os
@@ -69,8 +69,8 @@ class LoadOptions(FileChoices, frozen=True, kw_only=True):
     project_name: str = ""
     profiles: Sequence[str] = ()
     services: Sequence[str] = ()
-    dependencies: bool = True  # of the selected services
-    all_resources: bool = False  # also those that no service uses
+    dependencies: bool = True  # also select the selected services' dependencies
+    all_resources: bool = False  # retain resources that no service uses
     stdin: str | None = None
     interpolate: bool = True
     normalise: bool = True
@@ -153,7 +153,7 @@ def load_tree(options: LoadOptions) -> LoadedTree:
     )
     loader = TreeLoader(settings, notes)
     name = _choose_name(options, places, loader)
-    # a tree that keeps its variables is the same everywhere: nothing is filled in from outside
+    # Without interpolation, the tree must not depend on the environment at all.
     known = places.environment if options.interpolate else {}
     environment = {**known, "COMPOSE_PROJECT_NAME": name}
     tree = loader.load(places.files, places.directory, environment)
@@ -249,7 +249,7 @@ def _unify_replicas(project: Project) -> Project:
 def _resolve_service_files(
     project: Project, options: LoadOptions, notes: Notes
 ) -> dict[str, ComposeService]:
-    """Return the services with their label files and, if asked, env files read in."""
+    """Return the services with their label files and, if requested, env files merged in."""
     services = {}
     for name, service in project.services.items():
         label_files = service.label_file

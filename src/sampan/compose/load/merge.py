@@ -18,7 +18,7 @@ Merger = Callable[[Any, Any, Path], Any]
 
 
 def merge(base: dict[str, Any], over: dict[str, Any], path: Path = ()) -> dict[str, Any]:
-    """Merge `over` into `base`, in place, and return `base`. Raises BadKey."""
+    """Merge `override` into `base`, in place, and return `base`. Raises BadKey."""
     for key, value in over.items():
         here = (*path, key)
         base[key] = _merge_value(base[key], value, here) if key in base else value
@@ -97,7 +97,7 @@ def _merge_build(base: Any, over: Any, path: Path) -> Any:
 
 
 def _merge_logging(base: Any, over: Any, path: Path) -> Any:
-    """Merge two `logging` sections, unless their drivers differ: then `over` replaces `base`."""
+    """Merge two `logging` sections, unless their drivers differ: then `override` wins."""
     if not isinstance(base, dict) or not isinstance(over, dict):
         return base if over is None else over
     drivers = (base.get("driver"), over.get("driver"))
@@ -132,7 +132,7 @@ def _merge_ipam(base: Any, over: Any, path: Path) -> Any:
     return pools
 
 
-_SEQUENCES = (  # of services: lists, or mappings that stand for lists of `key=value`
+_SEQUENCES = (  # service keys: lists, or mappings that stand for lists of `key=value`
     *("annotations", "build.args", "build.additional_contexts", "build.labels", "deploy.labels"),
     *("dns", "dns_opt", "dns_search", "environment", "labels", "sysctls", "tmpfs"),
 )

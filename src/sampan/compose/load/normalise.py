@@ -86,7 +86,7 @@ def _add_implied_dependencies(service: dict[str, Any]) -> None:
 
 
 def fill_from_environment(value: Any, environment: Mapping[str, str], *, keep: bool) -> Any:
-    """Fill valueless entries from the environment; drop unset entries unless `keep` is true."""
+    """Fill valueless entries from the environment; drop unset entries unless `keep_unset`."""
     if isinstance(value, dict):
         return {
             key: environment.get(key) if text is None else text

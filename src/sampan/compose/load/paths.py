@@ -54,7 +54,7 @@ class PathResolver:
             return value
         parts = FilePath(value).parts
         for length in range(1, len(parts) + 1):
-            place = os.path.join(*parts[:length])  # noqa: PTH118 - the text is kept as it stands
+            place = os.path.join(*parts[:length])  # noqa: PTH118 - must not be normalized
             if os.path.islink(place):  # noqa: PTH114 - as above
                 return value.replace(place, os.path.realpath(place), 1)
         return value

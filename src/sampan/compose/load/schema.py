@@ -4,7 +4,7 @@ The schemas are the published ones, as data files:
 `data/compose-spec.json` from https://github.com/compose-spec/compose-go (Apache-2.0) and, for
 stacks, `data/stack-config_schema_v3.13.json` from https://github.com/docker/cli (Apache-2.0).
 They need only a handful of JSON Schema's keywords, and loading a full validator takes longer than
-loading a project: so the keywords are walked here (a test compares the verdicts with
+loading a project: so the keywords are walked here (a test compares the results with
 the jsonschema package's).
 
 Only the most specific violation is reported: the deepest one in the tree.
@@ -83,7 +83,7 @@ def _add_newer_keys(schema: dict[str, Any]) -> None:
 def check(tree: Any, name: str = COMPOSE, *, duplicates: bool = False) -> bool:
     """Validate a tree against a schema; raise BadKey for the most specific violation.
 
-    `duplicates` allows equal items in lists; the result says whether there were any.
+    `allow_duplicates` allows equal items in lists; the result says whether there were any.
     """
     worst: Fault | None = None
     walk = _Walk(load_schema(name), duplicates)

@@ -1,4 +1,4 @@
-"""Parts of a project: active profiles, named services with what they need, resources in use.
+"""Selects parts of a project: active profiles, named services with dependencies, used resources.
 
 All pure: each returns a changed project.
 """
@@ -74,7 +74,7 @@ def select_services(
 
 
 def _collect(project: Project, name: str, chosen: set[str], *, dependencies: bool) -> None:
-    """Add a service's name to `chosen`, and recursively those of its dependencies."""
+    """Add a service's name to `selected`, and recursively those of its dependencies."""
     if name in chosen:
         return
     chosen.add(name)

@@ -1,8 +1,8 @@
 """Splitting a command line into words, as Docker Compose does: no expansion of any kind.
 
-Quotes group; a backslash takes the next character as it is (`\\n` and `\\t` are the control
-characters), but not inside single quotes. Backticks and `$(...)` group too and stay in the word.
-An unquoted `;`, `&`, `|`, `<` or `>` silently ends the command.
+Quotes group; a backslash escapes the next character (`\\n` and `\\t` are the control
+characters), but not inside single quotes. Backticks and `$(...)` also group, and remain in the
+word. An unquoted `;`, `&`, `|`, `<` or `>` silently ends the command.
 """
 
 from sampan.errors import InvalidArgument

@@ -45,7 +45,7 @@ class VariableReference(LightRecord, frozen=True):
 
 
 def parse(text: str) -> Iterator[str | VariableReference]:
-    """Yield the pieces of `text`: literal text and references. Raises BadInterpolation."""
+    """Yield the parts of `text`: literal text and references. Raises BadInterpolation."""
     start = 0
     while True:
         dollar = text.find("$", start)
@@ -87,7 +87,7 @@ def _find_closing_brace(text: str, brace: int) -> int:
 
 
 def _parse_braced(inner: str, whole: str) -> VariableReference:
-    """Parse the inside of `${...}` to name, operator and argument; errors show `whole`."""
+    """Parse the inside of `${...}` to name, operator and argument; errors show `template`."""
     name = _NAME.match(inner)
     if name is None:
         raise BadInterpolation(whole)
@@ -101,7 +101,7 @@ def _parse_braced(inner: str, whole: str) -> VariableReference:
 
 
 def substitute(text: str, lookup: Lookup, unset: Report | None = None, depth: int = 0) -> str:
-    """Interpolate `text`, calling `unset` for each variable with no value and no default.
+    """Interpolate `text`, calling `on_unset` for each variable with no value and no default.
 
     Raises BadInterpolation for invalid syntax, and RequiredVariableMissing if a `?` check fails.
     """
@@ -139,7 +139,7 @@ def _evaluate(
 
 
 def list_references(text: str) -> Iterator[VariableReference]:
-    """Yield every variable that `text` mentions, also in defaults; none if it is malformed."""
+    """Yield every variable that `text` mentions, also in defaults; nothing if it is malformed."""
     if "$" not in text:
         return
     try:

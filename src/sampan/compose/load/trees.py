@@ -1,4 +1,4 @@
-"""Files -> one canonical tree: every step between reading and the project's own normalising.
+"""Loads Compose files into one canonical tree: every step from reading up to normalisation.
 
 for each document of each file:
   read, interpolate, extends, !reset, include, merge, unique, schema, canonical, unique
@@ -31,7 +31,7 @@ MAX_FILE_BYTES = 16 * 2**20
 
 
 class Notes:
-    """The documents read so far and the warnings they gave rise to, each once, in order."""
+    """The documents read so far and their warnings, each once, in order."""
 
     def __init__(self) -> None:
         self.version = ""  # the obsolete key `version`, which stacks still use
@@ -99,7 +99,7 @@ class TreeLoader:
         environment: Mapping[str, str],
         trail: tuple[str, ...] = (),
     ) -> dict[str, Any]:
-        """Load and merge the files. `trail` is the chain of files that include them.
+        """Load and merge the files. `chain` lists the files that include them.
 
         Raises ComposeError for invalid content, and FileMissing for a missing file.
         """
@@ -141,7 +141,7 @@ class TreeLoader:
         return self._read[file]
 
     def text(self, file: str) -> str:
-        """Read a Compose file's text, or stdin's for "-"; refuse an oversized file."""
+        """Read a Compose file's text, or stdin's for "-". Raises FileMissing, InvalidArgument."""
         if file == "-":
             return self._options.stdin
         try:
@@ -172,7 +172,7 @@ class TreeLoader:
         return tree, equal
 
     def _check(self, tree: Any, document: YamlDocument, *, duplicates: bool = False) -> bool:
-        """Validate a tree against the schema; tell whether duplicates were tolerated."""
+        """Validate a tree against the schema; return whether duplicates were tolerated."""
         try:
             return schema.check(tree, duplicates=duplicates)
         except BadKey as error:
@@ -222,7 +222,7 @@ class TreeLoader:
         return canonical
 
     def _load_included(self, included: Included, trail: tuple[str, ...]) -> dict[str, Any]:
-        """Load an included project, and note the values that its secrets and configs have there."""
+        """Load an included project, and record its own values for its secrets and configs."""
         self._notes.files.update(included.env_files)
         tree = self.load(included.files, included.directory, included.environment, trail)
         for kind in ("secrets", "configs"):

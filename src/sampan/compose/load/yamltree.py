@@ -5,8 +5,8 @@ strings; `0o17` and `017` are octal numbers. Mapping keys must be unique strings
 keys (`<<`) are resolved. The tags `!reset` (remove the value) and `!override` (do not merge) are
 reported as paths. Alias expansion is limited in size.
 
-PyYAML parses (libyaml when it's there) up to its nodes; its resolving and constructing, which
-are YAML 1.1's, aren't used.
+PyYAML (with libyaml if available) only parses the text into nodes. Its resolver and constructor
+implement YAML 1.1, and are not used.
 """
 
 import base64
@@ -64,7 +64,7 @@ class _Nodes(_find_libyaml() or _Pure):  # type: ignore[misc]  # PyYAML has no t
 class _Redefining(yaml.composer.Composer):  # type: ignore[misc]  # PyYAML has no types
     """A composer that lets a text define an anchor again; the latest definition counts.
 
-    YAML 1.2 allows that, PyYAML refuses it. It is slower than `_Nodes`, whose anchors can't be
+    YAML 1.2 allows that, but PyYAML rejects it. It is slower than `_Nodes`, whose anchors can't be
     reached.
     """
 
@@ -90,7 +90,7 @@ class _Redefining(yaml.composer.Composer):  # type: ignore[misc]  # PyYAML has n
 
 
 class YamlDocument:
-    """One YAML document of a file. `marks` maps paths to lines, `resets` lists tagged paths."""
+    """One YAML document of a file. `resets` lists the paths tagged `!reset` or `!override`."""
 
     def __init__(self, file: str) -> None:
         self.file = file
@@ -167,7 +167,7 @@ class _Builder:
         return BadSyntax(self._document.file, node.start_mark.line + 1, problem)
 
     def build(self, node: Any, path: Path) -> Any:
-        """Convert a YAML node to plain values, noting `!reset` and `!override` paths."""
+        """Convert a YAML node to plain values, recording `!reset` and `!override` paths."""
         if node.tag == "!reset":
             self._document.resets.append(path)
             return _REMOVED
@@ -188,7 +188,7 @@ class _Builder:
             self._above.discard(id(node))
 
     def _build_sequence(self, node: Any, path: Path) -> list[Any]:
-        """Convert a YAML sequence to a list, noting each item's line."""
+        """Convert a YAML sequence to a list, recording each item's line."""
         sequence = []
         for index, item in enumerate(node.value):
             here = (*path, str(index))

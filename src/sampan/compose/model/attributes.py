@@ -12,13 +12,13 @@ from typing import Any
 from sampan.compose.model.scalars import Bytes, Duration, FileMode, Float32
 from sampan.lib.records import LightRecord as BaseRecord
 
-Json = dict[str, Any]  # a request's body: the engine's API, not ours
+Json = dict[str, Any]  # an Engine API request body
 
 
 class ModelRecord(BaseRecord, frozen=True, kw_only=True):
     """The base of all records of the model."""
 
-    extensions: Mapping[str, Any] = {}  # foreign content: whatever YAML allows
+    extensions: Mapping[str, Any] = {}  # arbitrary YAML values
 
 
 class ServiceUlimit(ModelRecord, frozen=True, kw_only=True):
@@ -286,7 +286,7 @@ class NetworkAttachment(ModelRecord, frozen=True, kw_only=True):
 
 
 class ServicePort(ModelRecord, frozen=True, kw_only=True):
-    """A port; `published` is empty (any port), a port, or a range of which one is taken."""
+    """A port; `published` is empty (any port), a port, or a range from which one is allocated."""
 
     name: str = ""
     mode: str = ""

@@ -1,10 +1,11 @@
-"""Plain dicts and lists -> text, byte for byte as Go's encoders write it.
+"""Encodes plain dicts and lists as JSON or YAML, byte for byte as Go's encoders do.
 
-Bytes that aren't UTF-8 are binary in YAML, in JSON each is an unknown character.
+Bytes that aren't UTF-8 become `!!binary` in YAML, and replacement characters in JSON.
 
-JSON: `<`, `>` and `&` escaped. YAML: block style, lists indented, text quoted only where it would
-read as something else (dates and YAML 1.1's booleans included), many lines as a literal block.
-PyYAML's emitter writes; which style a scalar has is decided here.
+JSON escapes `<`, `>` and `&`. YAML uses block style with indented lists, quotes a string only if it
+would be read as another type (including dates and YAML 1.1's booleans), and writes multiline
+strings as literal blocks. PyYAML's emitter writes the YAML; this module chooses each scalar's
+style.
 """
 
 import base64
@@ -91,7 +92,7 @@ class _Emitter(yaml.emitter.Emitter):  # type: ignore[misc]  # PyYAML has no typ
         return "" if self.event.tag == _BINARY else super().choose_scalar_style()
 
     def check_simple_key(self) -> bool:
-        """Tell whether a YAML key is a single line, short enough to need no `? ` marker."""
+        """Return whether a YAML key is a single line, short enough to need no `? ` marker."""
         key: str = self.event.value
         return "\n" not in key and len(key.encode()) <= _LONGEST_SIMPLE_KEY
 

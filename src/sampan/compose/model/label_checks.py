@@ -1,7 +1,7 @@
 """Warn about Sampan labels and `x-sampan` keys that would have no effect.
 
-A misplaced socket label is passed on to the engine, which refuses the container. A refusal here
-would also stop `ps`, `down` and the updates of containers that exist.
+A misplaced socket label is passed on to the engine, which rejects the container. An error here
+would also block `ps`, `down` and updates of existing containers.
 """
 
 from collections.abc import Iterable, Iterator, Mapping
@@ -57,7 +57,7 @@ def list_deploy_warnings(project: Project) -> Iterator[str]:
 
 
 def mark_misplaced_guard(project: Project, service: ComposeService) -> dict[str, str]:
-    """Return the label that tells the engine of a misplaced socket label, if there is one.
+    """Return the label that reports a misplaced socket label to the engine, or {}.
 
     Raises InvalidArgument for a misplaced login label, which no older container relies on.
     """
@@ -91,7 +91,7 @@ def find_misplaced_guard(
 
 
 def read_own_extension(extensions: Mapping[str, object]) -> dict[str, object]:
-    """Return the content of `x-sampan` by folded keys, with that of keys like `x-sampan.update`."""
+    """Return the content of `x-sampan` by normalized key, including keys like `x-sampan.update`."""
     own: dict[str, object] = {}
     for name, content in extensions.items():
         head, _, key = fold(name).partition(".")

@@ -2,7 +2,7 @@
 
 Containers carry project, service, number, hash of the configuration, image, dependencies and where
 the project came from; networks and volumes project, key and hash. `REPLACE` marks a container that
-was made to take another one's place, and `SLUG` a one-off one.
+was created to replace another, and `SLUG` marks a one-off container.
 """
 
 from collections.abc import Mapping
@@ -21,9 +21,9 @@ IMAGE = f"{PREFIX}image"
 CONFIG_FILES = f"{PREFIX}project.config_files"
 WORKING_DIR = f"{PREFIX}project.working_dir"
 ENVIRONMENT_FILE = f"{PREFIX}project.environment_file"
-SOURCE_FILES = f"{PREFIX}project.sampan_files"  # ours: a JSON array of paths, for backups
-SENT_FILES = f"{PREFIX}sampan_sent"  # ours: the digests of the client's files by target, as JSON
-FILES_DIGEST = f"{PREFIX}sampan_digest"  # ours: on the image that holds such files
+SOURCE_FILES = f"{PREFIX}project.sampan_files"  # Sampan: a JSON array of paths, for backups
+SENT_FILES = f"{PREFIX}sampan_sent"  # Sampan: uploaded files' digests by target, as JSON
+FILES_DIGEST = f"{PREFIX}sampan_digest"  # Sampan: on the image that holds uploaded files
 # Set by a restore: a JSON map from referenced containers' IDs to the IDs used in the config hash.
 FORMER_IDS = f"{PREFIX}sampan_former_ids"
 VERSION = f"{PREFIX}version"

@@ -1,4 +1,4 @@
-"""The canonical project: what the loader makes of Compose files and everything else works on.
+"""The canonical project: the loader's result, on which all other Compose code works.
 
     Project
       services            name -> Service, those whose profiles are on
@@ -148,7 +148,7 @@ class ComposeService(ModelRecord, frozen=True, kw_only=True):
 
     @property
     def replicas(self) -> int:
-        """Return how many containers are wanted."""
+        """Return the desired number of containers."""
         if self.scale is not None:
             return self.scale
         if self.deploy is not None and self.deploy.replicas is not None:
@@ -224,7 +224,7 @@ class Model(ModelRecord, frozen=True, kw_only=True):
 
 
 class SentPath(LightRecord, frozen=True, kw_only=True):
-    """A path of the client that the engine gets as an image; `image` is its id, once sent."""
+    """A client path that is uploaded as an image; `image` is its id after the upload."""
 
     digest: str
     image: str = ""
@@ -250,7 +250,7 @@ class Project(BaseRecord, frozen=True, kw_only=True):
     profiles: tuple[str, ...] = ()  # the active profiles
     disabled_services: Mapping[str, ComposeService] = {}
     warnings: tuple[str, ...] = ()  # to print, in order
-    version: str = ""  # of the file's format, which only stacks still look at
+    version: str = ""  # the file format version, which only stacks still use
     separator: str = "-"  # within names of containers and images; Compose 1 had "_"
 
     def all_services(self) -> dict[str, ComposeService]:
@@ -258,5 +258,5 @@ class Project(BaseRecord, frozen=True, kw_only=True):
         return {**self.disabled_services, **self.jobs, **self.services}
 
     def list_enabled(self) -> list[ComposeService]:
-        """Return the services and jobs whose profiles are on."""
+        """Return the services and jobs whose profiles are active."""
         return [*self.services.values(), *self.jobs.values()]

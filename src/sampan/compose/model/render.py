@@ -46,7 +46,7 @@ _ALWAYS_JSON = {
     (LifecycleHook, "command"),
     (StartHook, "command"),
 }
-_TITLED_JSON = (BlkioWeight, BlkioRate)  # Docker Compose names no keys for their JSON
+_TITLED_JSON = (BlkioWeight, BlkioRate)  # Docker Compose's structs have no JSON tags
 _RESOURCES = ("jobs", "networks", "volumes", "secrets", "configs")
 
 
@@ -119,7 +119,7 @@ def _render_fields(record: ModelRecord, json: bool) -> dict[str, Any]:
 
 
 def _is_shown(kind: type[ModelRecord], name: str, value: Any, default: Any, json: bool) -> bool:
-    """Tell whether a record's field belongs in the rendered JSON or YAML."""
+    """Return whether a record's field belongs in the rendered JSON or YAML."""
     if (kind, name) in _ALWAYS or (json and (kind, name) in _ALWAYS_JSON):
         return True
     if default is None:

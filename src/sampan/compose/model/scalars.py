@@ -1,7 +1,7 @@
-"""The scalar types of the canonical model: numbers that are written in a form of their own.
+"""The scalar types of the canonical model: numbers with their own text syntax.
 
 Each type is a plain number with a fixed unit: `Bytes` (sizes), `Duration` (nanoseconds), `FileMode`
-and `Float32` (Compose stores fractions in single precision, which affects its output). The `read`
+and `Float32` (Compose stores fractions in single precision, which affects its output). The `parse`
 methods parse Compose's syntax and raise InvalidArgument for malformed values; `render` writes the
 canonical form.
 """

@@ -35,7 +35,7 @@ _TIMES = ("drain", "timeout", "monitor")
 
 
 def read_update_settings(project: Project, service: ComposeService) -> dict[str, str]:
-    """Return the service's settings; none if it asks for no update. Raises InvalidArgument."""
+    """Return the service's update settings; {} if it has none. Raises InvalidArgument."""
     settings = _read_level(project.extensions)
     settings |= _read_own_labels(service)
     settings |= _read_level(service.extensions)

@@ -1,8 +1,8 @@
 """The short syntax of a service's volumes: `[SOURCE:]TARGET[:OPTION,...]`.
 
 A source that begins with `.`, `/` or `~` (or a Windows drive) is a path, anything else the name
-of a volume; without source the volume is anonymous. Colons inside `${...}` don't divide, because
-files may be shown without interpolation.
+of a volume; without source the volume is anonymous. Colons inside `${...}` are not separators,
+because files may be shown without interpolation.
 """
 
 from typing import Any
@@ -77,7 +77,7 @@ def _split_sections(spec: str) -> list[str]:
 
 
 def _is_path(source: str) -> bool:
-    """Tell whether a mount's source is a host path rather than a volume's name."""
+    """Return whether a mount's source is a host path rather than a volume's name."""
     if source[0] in "./~" or source.startswith("\\\\"):
         return True
     return len(source) > 1 and source[0].isalpha() and source[1] == ":"

@@ -6,8 +6,8 @@
                replace (a rolling update by the engine), restart (after one),
                suspend, resume (stop and start an unselected container whose network is replaced)
 
-`after` names actions that must have ended first. `keep` changes nothing; it is there so that a plan
-lists every container.
+`after` names actions that must have finished first. `keep` changes nothing; it exists so that a
+plan lists every container.
 """
 
 from collections.abc import Iterable
@@ -67,7 +67,7 @@ class PlanAction(LightRecord, frozen=True, kw_only=True):
 
 
 class ProjectPlan(LightRecord, frozen=True, kw_only=True):
-    """Actions in an order in which they could be done one by one, and the orphans that stay."""
+    """Actions in an order in which they could run sequentially, and the retained orphans."""
 
     actions: tuple[PlanAction, ...] = ()
     orphans: tuple[ObservedContainer, ...] = ()

@@ -65,7 +65,7 @@ class DryRun(LightRecord, frozen=True):
 
 
 class Convergence:
-    """The steps that bring a project to the wanted state."""
+    """The steps that bring a project to the desired state."""
 
     def __init__(
         self,
@@ -83,11 +83,11 @@ class Convergence:
         self._images = images
         plan = replace(wanted.plan, untouched=wanted.plan.untouched.union(jobs))
         self._wanted = replace(wanted, plan=plan)
-        self._prepared: Project | None = None  # with its sent files, once the images are there
+        self._prepared: Project | None = None  # set once files and images are ready
         self._fetched: dict[str, ObservedImage] = {}
 
     def _observe(self) -> ObservedProject:
-        """Refuse unsupported services, then fetch the project's state from the engine."""
+        """Reject unsupported services, then fetch the project's state from the engine."""
         for service in self._project.services.values():
             check_supported(service)
             read_update_settings(self._project, service)
@@ -98,7 +98,7 @@ class Convergence:
         return observe(self._api, self._project, references)
 
     def _require_features(self, plan: ProjectPlan) -> None:
-        """Refuse a plan whose updates or snapshots the engine can't make."""
+        """Raise EngineTooOld if the engine does not support the plan's updates or snapshots."""
         for action in plan.actions:
             if action.kind is ActionKind.REPLACE:
                 self._api.client.require(ROLLING_UPDATES, "a rolling update")
@@ -124,7 +124,7 @@ class Convergence:
         return DryRun(tuple(images), self._plan_up(project, observed, is_stored=is_stored))
 
     def plan(self, changes: ProjectChanges | None = None) -> tuple[Apply, ProjectPlan]:
-        """Pull and build the images, then return the plan for the rest, with its runner.
+        """Pull and build the images, then return the plan for the rest, with its executor.
 
         Also uploads files. With `changes`, waits for any running change before planning. A second
         call only plans again.
@@ -168,7 +168,7 @@ class Convergence:
         }
 
     def _plan_for_engine(self, project: Project, observed: ObservedProject) -> ProjectPlan:
-        """Plan a deploy with update settings, for the engine if it can take all the steps."""
+        """Plan a deploy with update settings, for the engine if it can perform all steps."""
         options = self._wanted.plan
         plan = plan_up(project, observed, replace(options, units=True))
         kinds = {ActionKind.REPLACE}
@@ -247,7 +247,7 @@ class Convergence:
 
 
 def _explain_client_step(action: PlanAction) -> str:
-    """Return why only the client can take an action, or ""."""
+    """Return why only the client can perform an action, or ""."""
     if action.subject is not Subject.CONTAINER and action.kind is ActionKind.RECREATE:
         return f"{action.subject} {action.name} is replaced"
     if action.container and action.container.name != action.name:

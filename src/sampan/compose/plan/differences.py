@@ -1,4 +1,4 @@
-"""The reasons why an existing container isn't the one that the project wants now. Pure."""
+"""Finds why an existing container differs from the project's desired state. Pure."""
 
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
@@ -51,7 +51,7 @@ def _map_to_former_ids(
 
 
 def _has_hash_of(container: ObservedContainer, service: ComposeService) -> bool:
-    """Tell whether the container has the config hash that its creator computes for the service.
+    """Return whether the container has the config hash that its creator computes for the service.
 
     Ours is that of Docker Compose 2. In Compose 5 `create_host_path: true` is the default of a bind
     mount, and is left out of the hash.
@@ -141,7 +141,7 @@ class ContainerComparison:
         return ""
 
     def _compare_sent_files(self, service: ComposeService, container: ObservedContainer) -> str:
-        """Return a reason to recreate if the files sent from the client differ, else ""."""
+        """Return a reason to recreate if the files uploaded by the client differ, else ""."""
         if not self._observed.knows_files:
             return ""
         if describe_sent_files(self._project, service) == container.labels.get(SENT_FILES, ""):

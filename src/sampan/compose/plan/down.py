@@ -154,7 +154,7 @@ def plan_down(project: Project | None, present: Present, options: DownOptions) -
 
 
 def is_selected(project: Project | None, service: str, options: DownOptions) -> bool:
-    """Tell whether `down` covers a service: a named one, or any enabled one if none is named."""
+    """Return whether `down` covers a service: a named one, or any enabled one by default."""
     if options.services:
         return service in options.services
     return project is None or service in project.services or service in project.jobs

@@ -1,4 +1,4 @@
-"""One writer, many readers, each with a bounded queue of its own."""
+"""Publish and subscribe: one writer and many readers, each with its own bounded queue."""
 
 import asyncio
 from collections import deque
@@ -32,7 +32,7 @@ class Subscription(Generic[Item]):
         return self.waiting.popleft()
 
     def take(self, most: int) -> list[Item]:
-        """Remove and return up to `most` queued items, without waiting."""
+        """Remove and return up to `max_items` queued items, without waiting."""
         return [self.waiting.popleft() for _ in range(min(most, len(self.waiting)))]
 
 

@@ -14,7 +14,8 @@ log = logging.getLogger(__name__)
 async def run_shielded(action: Callable[[], Awaitable[object]], *, what: str) -> None:
     """Await `action()` even if the caller is being cancelled, for 10 s at most; log a failure.
 
-    Work that still hangs in a thread then, as an unmount may, is left running.
+    On timeout, the action is cancelled and not awaited. Work that hangs in a thread, such as an
+    unmount, is left running.
     """
     work = asyncio.ensure_future(_act(action, what))
     await finish(asyncio.ensure_future(asyncio.wait([work], timeout=LIMIT_S)))

@@ -5,7 +5,7 @@ is set and after a suspend. Timeouts, heartbeats and rates use `monotonic_ns`, w
 is meaningless after a reboot or on another machine.
 
 A stored timestamp may come from an incorrect clock. Code that waits for a timestamp should call
-`is_ahead` (for a past event) or `correct_due` (for a schedule's next run).
+`is_in_future` (for a past event) or `correct_due_time` (for a schedule's next run).
 Tests and simulations inject a virtual clock.
 """
 
@@ -42,7 +42,7 @@ class SystemClock:
 
 
 def is_ahead(stored_ns: int, now_ns: int) -> bool:
-    """Return whether a moment that should have passed lies over a minute in the future.
+    """Return whether a timestamp of a past event is more than a minute in the future.
 
     Such a timestamp came from an incorrect clock. The caller should restart a grace period by
     storing `now_ns` instead, and treat periodic work that last ran at that time as due.
@@ -51,7 +51,7 @@ def is_ahead(stored_ns: int, now_ns: int) -> bool:
 
 
 def is_recent(stored_ns: int, span_ns: int, now_ns: int) -> bool:
-    """Return whether a moment lies less than `span_ns` ago, and isn't from a wrong clock."""
+    """Return whether a timestamp is less than `window_ns` old, and not from a wrong clock."""
     return now_ns < stored_ns + span_ns and not is_ahead(stored_ns, now_ns)
 
 

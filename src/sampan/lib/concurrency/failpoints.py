@@ -21,7 +21,7 @@ class StoppingPoint(StrEnum):
     STOPPED = "stopped"  # the old container has stopped, and the snapshot isn't complete
     ON_TRIAL = "on-trial"  # the new container has started
     COMMITTING = "committing"  # the new container is ready, and hasn't taken over
-    SWITCHED = "switched"  # it has taken over, and the old container is still there
+    SWITCHED = "switched"  # it has taken over, and the old container still exists
     UNDOING = "undoing"  # the failed new container has stopped, and the data isn't reverted
     SETTING_BACK = "setting-back"  # a revert or rollback holds its claim, and changes data next
     SET_BACK = "set-back"  # the data is reverted, and the old container is still stopped

@@ -13,7 +13,7 @@ class KeyedLocks:
 
     @asynccontextmanager
     async def hold(self, key: str, limit_s: float | None = None) -> AsyncIterator[None]:
-        """Hold the lock of `key`. Raises TimeoutError if it isn't free within `limit_s`."""
+        """Hold the lock of `key`. Raises TimeoutError if it isn't free within `timeout_s`."""
         lock, users = self._locks.get(key, (asyncio.Lock(), 0))
         self._locks[key] = (lock, users + 1)
         try:

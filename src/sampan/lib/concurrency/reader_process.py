@@ -1,6 +1,6 @@
 """Parse untrusted input in a subprocess with CPU time and memory limits.
 
-    run_reader(module, ...)  ->  python -m module  ->  serve_reader(work)  ->  its answer as JSON
+    run_reader(module, ...)  ->  python -m module  ->  serve_reader(work)  ->  its result as JSON
 
 Corrupt, endless or oversized input fails only that call. Cancelling the caller kills the
 subprocess. Readers are the OOM killer's first choice, and are killed when their parent exits.
@@ -40,7 +40,7 @@ async def run_reader(
     workers: Workers,
     feed: Callable[[BinaryIO], None] | None = None,
 ) -> bytes:
-    """Return the answer of `module`, whose main calls `serve_reader`.
+    """Run `module`, whose main calls `serve_reader`, and return its JSON output.
 
     `feed` writes the process's standard input, in a thread. Raises NotRead, and what `feed` raises.
     """
@@ -72,13 +72,13 @@ async def run_reader(
 
 def _feed(file: BinaryIO, feed: Callable[[BinaryIO], None] | None) -> None:
     """Let `feed` write to the child's input `file`, then close it; ignore a broken pipe."""
-    with suppress(BrokenPipeError), file:  # the reader has seen enough
+    with suppress(BrokenPipeError), file:  # the reader needs no more input
         if feed is not None:
             feed(file)
 
 
 def serve_reader(work: Callable[[], object]) -> None:
-    """Limit this process, run `work` and print its result as JSON; or exit with the reason."""
+    """Set resource limits, run `work` and print its result as JSON; exit 1 if it fails."""
     ctypes.CDLL(None).prctl(_PDEATHSIG, signal.SIGKILL, 0, 0, 0)
     with suppress(OSError):
         Path("/proc/self/oom_score_adj").write_text("1000")
@@ -92,13 +92,13 @@ def serve_reader(work: Callable[[], object]) -> None:
         sys.exit(f"reading it takes more than {MEMORY_BYTES >> 20} MB of memory")
     except SampanError as error:
         sys.exit(error.message[:_REASON])
-    except Exception as error:  # noqa: BLE001 - the process's boundary: it's about what was read
+    except Exception as error:  # noqa: BLE001 - process boundary: blame the input
         sys.exit(f"{type(error).__name__}: {error}"[:_REASON])
     sys.stdout.buffer.write(answer)
 
 
 def _encode(answer: object) -> bytes:
-    """Encode the answer as JSON; raise MemoryError if it is too large."""
+    """Encode the result as JSON; raise MemoryError if it is too large."""
     data = msgspec.json.encode(answer)
     if len(data) > ANSWER_BYTES:
         raise MemoryError

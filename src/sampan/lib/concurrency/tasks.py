@@ -21,7 +21,7 @@ async def repeat(
     first_after_s: float = 0.0,
     complaint: str,
 ) -> None:
-    """Call `work` at intervals until cancelled. A failure is logged with `complaint`."""
+    """Call `work` at intervals until cancelled. A failure is logged with `error_message`."""
     pause_s = first_after_s
     while True:
         await asyncio.sleep(pause_s)
@@ -67,7 +67,7 @@ class TaskGroup(asyncio.TaskGroup):
         try:
             await super().__aexit__(kind, error, trace)
         except BaseExceptionGroup:
-            # A task that fails after the body cancels its parent, which asyncio doesn't take back.
+            # A task that fails after the body cancels its parent, and asyncio never undoes it.
             if (
                 self._has_cancelled_parent()
                 and not had_cancelled
@@ -86,10 +86,10 @@ class TaskGroup(asyncio.TaskGroup):
 if sys.version_info < (3, 11, 3):
 
     class _Timeout(asyncio.Timeout):  # type: ignore[misc]  # asyncio marks it as final
-        """A time limit that also works in a task that was cancelled and is cleaning up.
+        """A timeout that also works in a task that was cancelled and is cleaning up.
 
-        In these Pythons (Debian 12 has 3.11.2) asyncio's raises CancelledError there instead of
-        TimeoutError, which skips the rest of the clean-up.
+        Before Python 3.11.3 (Debian 12 has 3.11.2), asyncio's timeout raises CancelledError there
+        instead of TimeoutError, which skips the rest of the clean-up.
         """
 
         async def __aenter__(self) -> asyncio.Timeout:
@@ -107,7 +107,7 @@ if sys.version_info < (3, 11, 3):
             if is_only_late and kind is asyncio.CancelledError:
                 raise TimeoutError from error
 
-    asyncio.timeouts.Timeout = _Timeout  # type: ignore[misc]  # what `asyncio.timeout` makes
+    asyncio.timeouts.Timeout = _Timeout  # type: ignore[misc]  # used by `asyncio.timeout`
 
 
 def _count_cancellations() -> int:
@@ -116,16 +116,20 @@ def _count_cancellations() -> int:
 
 
 class _Over(Exception):
-    """The body of `tasks_beside` has ended."""
+    """Raised when the body of `background_tasks` exits normally."""
 
 
 @asynccontextmanager
 async def tasks_beside() -> AsyncIterator[TaskGroup]:
-    """Yield a task group that is cancelled when the body ends; a failing task ends the body."""
+    """Yield a task group whose tasks are cancelled when the body exits.
+
+    A failing task cancels the body. Errors of the tasks and the body are raised as an
+    ExceptionGroup.
+    """
     try:
         async with TaskGroup() as group:
             yield group
-            raise _Over  # noqa: TRY301 - that is how a group is made to cancel its tasks
+            raise _Over  # noqa: TRY301 - an exception makes the group cancel its tasks
     except* _Over:
         pass
 
@@ -135,8 +139,8 @@ async def read_while(
 ) -> AsyncGenerator[Item, None]:
     """Run `work` as a task and yield the `items` that it produces; then raise its failure, if any.
 
-    `end` is called when the work ends, and must end `items`. If the reader leaves early, the work
-    is cancelled and awaited.
+    `close_items` is called when the work finishes, and must stop the iteration of `items`. If the
+    reader stops early, the work is cancelled and awaited.
     """
     task = asyncio.ensure_future(work())  # awaited below, whatever happens
     task.add_done_callback(lambda _: end())

@@ -2,8 +2,8 @@
 
 `stream_from_thread` runs a blocking writer (a tar being written) in a thread and gives its bytes to
 async code; `stream_to_thread` runs a blocking reader (an extractor) in a thread and feeds it from
-async code. Each stream has a thread of its own, so a slow client delays nobody else. When one side
-goes away the other one gets `BrokenPipeError` (writer) or sees the failure (reader).
+async code. Each stream has its own thread, so a slow client delays nobody else. When one side
+stops, the other side gets `BrokenPipeError` (writer) or sees the failure (reader).
 """
 
 import asyncio
@@ -19,9 +19,9 @@ from sampan.lib.concurrency.workers import run_in_own_thread, shield
 Result = TypeVar("Result")
 
 CHUNK_BYTES = 256 * 1024
-OWN_PIECE_BYTES = 32 * 1024  # worth sending without a copy
-CHUNKS = 2  # on the way to the loop, at most
-BATCH_BYTES = 2 << 20  # two of them are on the way to a thread, at most
+OWN_PIECE_BYTES = 32 * 1024  # smaller writes are buffered
+CHUNKS = 2  # from a thread to the event loop
+BATCH_BYTES = 2 << 20  # at most two batches are queued for a thread
 
 
 class BlockingSink(Protocol):
@@ -39,13 +39,13 @@ class ThreadOutlet(Protocol):
         """Prepare for `write`; return False if the bytes must go through the loop after all."""
 
     def write(self, pieces: list[bytes | memoryview]) -> None:
-        """Send the pieces, blocking the calling thread. Raises ConnectionError."""
+        """Send the chunks, blocking the calling thread. Raises ConnectionError."""
 
     def interrupt(self) -> None:
-        """Break the open outlet, so that a waiting `write` fails."""
+        """Interrupt the open sink, so that a waiting `write` fails."""
 
     def close(self) -> None:
-        """Release the open outlet after the last `write`."""
+        """Release the open sink after the last `write`."""
 
 
 class ThreadInlet(AsyncIterator[bytes], BlockingSource):
@@ -61,7 +61,7 @@ class ThreadInlet(AsyncIterator[bytes], BlockingSource):
 
     @abstractmethod
     def close(self) -> None:
-        """Release the open inlet after the last `read`."""
+        """Release the open source after the last `read`."""
 
 
 class _Outgoing:
@@ -71,9 +71,9 @@ class _Outgoing:
         self._loop = asyncio.get_running_loop()
         self._asks_for_outlet = has_outlet
         self._buffer = bytearray()
-        self.chunks: asyncio.Queue[bytes | None] = asyncio.Queue()  # b"" asks for the outlet
+        self.chunks: asyncio.Queue[bytes | None] = asyncio.Queue()  # b"" requests the sink
         self.room = threading.Semaphore(CHUNKS)
-        self.answered = threading.Event()  # the outlet is open, or won't be
+        self.answered = threading.Event()  # the direct sink is open, or unavailable
         self.outlet: ThreadOutlet | None = None
         self.is_abandoned = False
 
@@ -99,7 +99,7 @@ class _Outgoing:
             self._hand_over(bytes(buffer))
 
     def _hand_over(self, chunk: bytes) -> None:
-        """Wait for room, then queue the chunk for the event loop; raise if the reader left."""
+        """Block until the chunk can be queued. Raises BrokenPipeError if the reader is gone."""
         if self.is_abandoned:
             raise BrokenPipeError("the reader has gone")
         self.room.acquire()
@@ -119,7 +119,7 @@ async def stream_from_thread(
 ) -> AsyncGenerator[bytes, None]:
     """Run `write(out)` in a thread and yield what it writes; its failure is raised at the end.
 
-    Output longer than a chunk goes to `outlet` instead, if that can be opened.
+    Output longer than a chunk goes to `direct_sink` instead, if that can be opened.
     """
     out = _Outgoing(has_outlet=outlet is not None)
 
@@ -154,7 +154,7 @@ class _Incoming:
 
     def __init__(self, source: AsyncIterator[bytes]) -> None:
         self._loop = asyncio.get_running_loop()
-        self._chunks: SimpleQueue[bytes | None] = SimpleQueue()  # None ends a batch, b"" all
+        self._chunks: SimpleQueue[bytes | None] = SimpleQueue()  # None: end of batch; b"": EOF
         self._rest = b""
         self._room = asyncio.Semaphore(1)
         self.failure: Exception | None = None

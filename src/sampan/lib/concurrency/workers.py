@@ -20,8 +20,8 @@ from typing import Any, NamedTuple, TypeVar, cast
 
 Result = TypeVar("Result")
 
-WORKERS = 16  # blocking calls at once; tar and hashing release the GIL, SQLite has one of its own
-STUCK_S = 1.0  # a call that takes longer does not count toward WORKERS
+WORKERS = 16  # blocking calls at once; tar and hashing release the GIL, SQLite has its own thread
+STUCK_S = 1.0  # a call that takes longer does not count toward the limit
 
 
 async def shield(work: "asyncio.Future[Result]") -> Result:
@@ -66,7 +66,7 @@ class _Inbox:
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         self.loop = loop
         self.underway = 0
-        self.relief: asyncio.TimerHandle | None = None  # the scheduled `_relieve`, if calls queue
+        self.relief: asyncio.TimerHandle | None = None  # set while calls are queued
         self.ended: deque[tuple[_Promise, object, BaseException | None]] = deque()
         self._is_woken = False
 
@@ -80,7 +80,7 @@ class _Inbox:
 
     def _settle(self) -> None:
         """Set the results or errors of all finished calls on their futures."""
-        self._is_woken = False  # first: calls that end from now on wake the loop again
+        self._is_woken = False  # reset first, so that later results wake the loop
         try:
             while self.ended:
                 promise, result, error = self.ended.popleft()
@@ -90,7 +90,7 @@ class _Inbox:
                 else:
                     promise.set_exception(error)
         finally:
-            if self.ended:  # a future rejected its exception (StopIteration); settle the rest
+            if self.ended:  # a future rejected its exception (StopIteration); deliver the rest
                 self.loop.call_soon(self._settle)
 
 
@@ -106,8 +106,8 @@ class Workers:
 
     A cancelled caller waits until the call is done: half-done work is never abandoned.
 
-    Most of what the engine does passes here, a container's start a dozen times. So it's leaner
-    than the executors of the standard library: one future a call, no locks but the queue's own.
+    This is a hot path (a container start uses it a dozen times), so it is leaner than the standard
+    library's executors: one future per call, and no locks except the queue's.
 
     With a `limit` of one the calls never overlap, however long they take.
     """
@@ -118,7 +118,7 @@ class Workers:
         self._calls: SimpleQueue[_Call | None] = SimpleQueue()
         self._threads: dict[Thread, float] = {}  # start time of each thread's call; `inf` if idle
         self._inbox: _Inbox | None = None
-        self._abandoned: dict[str, Thread] = {}  # by the keys of `run_within`
+        self._abandoned: dict[str, Thread] = {}  # timed-out calls, by key
         self.end = weakref.finalize(self, self._calls.put, None)
 
     async def run(self, function: Callable[..., Result], *args: object, **kwargs: object) -> Result:
@@ -140,7 +140,7 @@ class Workers:
     async def run_within(
         self, limit_s: float | None, function: Callable[..., Result], *args: object, key: str = ""
     ) -> Result:
-        """Call `function`, which only reads, and give up after `limit_s` or when cancelled.
+        """Call `function`, which only reads, and give up after `timeout_s` or when cancelled.
 
         Use this for file systems that may hang. The call runs in a dedicated thread that is never
         joined, even by `close`. While an abandoned call with the same `key` still hangs, new calls
@@ -181,7 +181,7 @@ class Workers:
         thread.start()
 
     def _relieve(self, inbox: _Inbox) -> None:
-        """Add threads for the calls that wait, where others are stuck."""
+        """Add threads for queued calls if other calls are stuck; check again while calls queue."""
         inbox.relief = None
         waiting = inbox.underway - len(self._threads)
         for _ in range(min(waiting, _count_allowed(self._threads, self._limit))):
@@ -190,7 +190,7 @@ class Workers:
             inbox.relief = inbox.loop.call_later(STUCK_S, self._relieve, inbox)
 
     def close(self) -> None:
-        """End the threads, after they have finished all queued calls."""
+        """Stop the threads, and block until they have finished all queued calls."""
         self.end()
         for thread in list(self._threads):
             thread.join()

@@ -1,4 +1,4 @@
-"""Tell statically linked programs from those that need a dynamic loader. See elf(5)."""
+"""Distinguish statically linked executables from those that need a dynamic loader. See elf(5)."""
 
 import struct
 from pathlib import Path

@@ -25,14 +25,14 @@ _OF_A_NEW_DISK = "lost+found"
 class RootLayout(Struct, frozen=True, kw_only=True):
     """A program's entries in its root. It must create `patterns` and `marked` entries private."""
 
-    mode: int  # of the root, if nothing else is in it
+    mode: int  # the root's mode, if it contains nothing else
     folders: tuple[str, ...] = ()
     files: tuple[str, ...] = ()
     patterns: tuple[str, ...] = ()
     # Optional directories whose names other programs also use. Such a directory belongs to this
     # program only if it contains an entry that matches one of the patterns.
     marked: Mapping[str, tuple[str, ...]] = {}
-    public: tuple[str, ...] = ()  # ours, with modes of their own
+    public: tuple[str, ...] = ()  # the program's entries whose modes are not changed
 
 
 class StaysOpen(Denied):
@@ -48,7 +48,7 @@ def close_root(root: Path, layout: RootLayout, *, owner: int = -1) -> None:
 
     Raises StaysOpen if an entry remains accessible to other users, and OSError.
 
-    Our entries, and a root that holds nothing else, are given to the account `owner`.
+    The program's entries, and a root that contains nothing else, are chowned to the uid `owner`.
     """
     root.mkdir(parents=True, exist_ok=True, mode=layout.mode)
     entries = [path for path in root.iterdir() if path.name not in {_OF_A_NEW_DISK, *layout.public}]
@@ -75,7 +75,7 @@ def _is_own(path: Path, layout: RootLayout) -> bool:
 
 
 def _is_unused(path: Path, layout: RootLayout) -> bool:
-    """Tell whether a path is an empty directory that we may have made."""
+    """Return whether a path is an empty directory that the program may have created."""
     is_named = path.name in layout.marked and path.is_dir()
     return is_named and path.stat().st_uid == os.geteuid() and not any(path.glob("*"))
 
@@ -100,7 +100,7 @@ def _close(path: Path, owner: int) -> bool:
                 path.chmod(mode & ~_OF_OTHERS)
         facts = path.stat()
         return owner in {-1, facts.st_uid} and not facts.st_mode & stat.S_IRWXO
-    except FileNotFoundError:  # a temporary file
+    except FileNotFoundError:  # a temporary file that was removed in the meantime
         return True
 
 

@@ -4,12 +4,12 @@ import math
 
 
 def format_float(value: float, least: int = -4, most: int = 6) -> str:
-    """Format a float as Go's %g: with an exponent if that is below `least` or at least `most`."""
+    """Format a float as Go's %g, with an exponent outside [`min_exponent`, `max_exponent`)."""
     if not math.isfinite(value):
         return {"inf": "+Inf", "-inf": "-Inf"}.get(str(value), "NaN")
     text = repr(value)
     if "e" not in text and (value == 0 or 10**least <= abs(value) < 10**most):
-        return text.removesuffix(".0")  # nearly all
+        return text.removesuffix(".0")  # the common case
     from decimal import Decimal
 
     digits, _, exponent = f"{Decimal(text).normalize():e}".partition("e")

@@ -1,6 +1,6 @@
 """Times as Go prints and parses them: RFC 3339 with up to nine fractional digits.
 
-A moment is an int: nanoseconds since the Unix epoch, UTC. 0 stands for Go's zero time.
+A timestamp is an int: nanoseconds since the Unix epoch, UTC. 0 stands for Go's zero time.
 """
 
 import re
@@ -24,7 +24,7 @@ def now_ns() -> int:
 
 
 def format_ns(moment_ns: int, *, fixed: bool = False) -> str:
-    """Format a moment as RFC 3339 in UTC; with `fixed` the fraction keeps all nine digits."""
+    """Format a timestamp as RFC 3339 in UTC; with `fixed` the fraction keeps all nine digits."""
     if moment_ns == 0:
         return ZERO
     seconds, fraction = divmod(moment_ns, NANOS)
@@ -68,7 +68,10 @@ def parse_ns(text: str, *, local: bool = False) -> int:
 
 
 def parse_moment_ns(text: str, *, now: int | None = None) -> int:
-    """Parse a `since` or `until`: Unix seconds[.nanos], RFC 3339, or a duration before now."""
+    """Parse a `since` or `until`: Unix seconds[.nanos], RFC 3339, or a duration before now.
+
+    Raises ValueError.
+    """
     if re.fullmatch(r"\d+(\.\d{1,9})?", text):
         seconds, _, fraction = text.partition(".")
         return int(seconds) * NANOS + int(fraction.ljust(9, "0") if fraction else 0)

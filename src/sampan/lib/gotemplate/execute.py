@@ -1,7 +1,7 @@
-"""Running a template over data.
+"""Executes a parsed template on data.
 
-The dot, the variables in scope and the output are the whole state. Errors carry the place in the
-template: `template: :1:2: executing "" at <.NoSuch>: ...`.
+The dot, the variables in scope and the output are the whole state. Errors include the position in
+the template: `template: :1:2: executing "" at <.NoSuch>: ...`.
 """
 
 from __future__ import annotations
@@ -51,7 +51,10 @@ class _Continue(Exception):
 
 
 class Execution:
-    """One run of a template. `name` and `offset`, the columns cut off before it, go into errors."""
+    """One run of a template.
+
+    Errors report `name`, and add `offset` to columns of the first line.
+    """
 
     def __init__(
         self,
@@ -165,7 +168,7 @@ class Execution:
         raise self.fail(node, f"undefined variable: {node.names[0]}")
 
     def _evaluate_command(self, node: CommandNode, dot: object, final: object) -> object:
-        """Evaluate one command of a pipeline; `final` is the previous command's result."""
+        """Evaluate one command of a pipeline; `piped` is the previous command's result."""
         first, *rest = node.arguments
         if isinstance(first, Function):
             return self._call(node, first, rest, dot, final)
@@ -186,7 +189,7 @@ class Execution:
         dot: object,
         final: object,
     ) -> object:
-        """Call a template function with the arguments `rest` and the piped value `final`."""
+        """Call a template function with `operands`, followed by the `piped` value if any."""
         if function.name in {"and", "or"}:
             return self._short_circuit(function.name, rest, dot, final)
         arguments = [self._evaluate(argument, dot) for argument in rest]

@@ -1,4 +1,4 @@
-"""The functions a format may call: Go's own and those Docker adds."""
+"""The functions that a template may call: Go's built-ins and Docker's additions."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 
 
 class FunctionError(ValueError):
-    """A function refuses its arguments."""
+    """A template function rejected its arguments."""
 
 
 _HTML = {"&": "&amp;", "<": "&lt;", ">": "&gt;", '"': "&#34;", "'": "&#39;", "\0": "\ufffd"}
@@ -22,7 +22,7 @@ _JS = {"\\": "\\\\", "'": "\\'", '"': '\\"', "<": "\\u003C", ">": "\\u003E", "&"
 
 
 def _print(*values: object) -> str:
-    """Join values as Go's fmt.Print does: with a space between two that aren't text."""
+    """Join values as Go's fmt.Print does: with a space between two non-strings."""
     parts: list[str] = []
     for index, value in enumerate(values):
         if index and not isinstance(value, str) and not isinstance(values[index - 1], str):
@@ -66,7 +66,7 @@ def _index(value: object, *keys: object) -> object:
 
 
 def _slice(value: object, *bounds: object) -> object:
-    """Cut a list, or a string by its bytes, as Go's `slice` does."""
+    """Slice a list, or a string by its bytes, as Go's `slice` does."""
     if not isinstance(value, str | list):
         raise FunctionError(f"can't slice item of type {name_type(value)}")
     items = value.encode() if isinstance(value, str) else value

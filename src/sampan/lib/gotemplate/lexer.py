@@ -1,4 +1,4 @@
-"""From template text to tokens: literal text, and the words of each action.
+"""Splits template text into tokens: literal text, and the words of each action.
 
 A token is a tuple (kind, offset, value); kinds are "text", "open", "close", and inside actions
 "field", "variable", "word", "string", "number", "char", and the punctuation itself. Trim
@@ -135,7 +135,7 @@ def _scan_number(text: str, position: int) -> Token:
 
 
 def _find_closing_quote(text: str, position: int) -> int:
-    """Return the index after the quote that closes the one at `position`, or raise."""
+    """Return the index after the quote that closes the one at `position`; raise if none does."""
     quote = text[position]
     if quote == "`":
         if end := text.find("`", position + 1) + 1:

@@ -1,6 +1,6 @@
 """The syntax tree of a template.
 
-Every node knows its offset in the source and how it reads (`str(node)`): both go into error
+Every node has its offset in the source and its source text (`str(node)`). Both appear in error
 messages, which name the failing expression.
 """
 

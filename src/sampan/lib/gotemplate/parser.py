@@ -1,4 +1,4 @@
-"""From tokens to the syntax tree. Errors are those of Go's text/template/parse."""
+"""Parses tokens into a syntax tree. Errors are those of Go's text/template/parse."""
 
 from __future__ import annotations
 
@@ -93,7 +93,7 @@ class _Parser:
         return nodes, ""
 
     def _close(self, where: str) -> None:
-        """Consume the action's closing braces, or raise an error that names `where`."""
+        """Consume the action's closing braces, or raise an error that names `context`."""
         self.skip_space()
         kind, _, value = self.take()
         if kind != "close":
@@ -135,7 +135,7 @@ class _Parser:
         return BlockNode(offset, keyword, pipeline, body, otherwise)
 
     def _take_declared(self) -> tuple[list[str], bool]:
-        """Take the variables before `:=` or `=`, if any; return them and whether it was `:=`."""
+        """Consume any variables before `:=` or `=`; return them and whether it was `:=`."""
         start = self._next
         names: list[str] = []
         while True:

@@ -2,7 +2,7 @@
 
 JSON objects stand for Go's maps (plain dicts: a missing key has no value) or structs
 (`GoStruct`: a missing key is an error, printed as `{a b}`). `TemplateRow` is a row of a listing,
-whose fields are computed when asked for.
+whose fields are computed on access.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ NO_VALUE = NoValue()
 
 
 class GoStruct(dict[str, object]):
-    """A JSON object that is a struct on Go's side; `defaults` holds members left out if empty."""
+    """A JSON object that is a struct on Go's side; `defaults` holds omitted empty fields."""
 
     __slots__ = ("defaults",)
 

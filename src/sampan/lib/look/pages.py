@@ -29,7 +29,7 @@ SECURITY_HEADERS = {
 
 
 def make_environment(package: str) -> Environment:
-    """Return the package's templates. `style_version` makes browsers fetch changed files."""
+    """Return the package's Jinja environment. Its `style_version` is a cache-busting hash."""
     environment = Environment(
         loader=ChoiceLoader([PackageLoader(package), PackageLoader(_SHARED)]),
         autoescape=True,

@@ -9,7 +9,7 @@ from sampan.errors import InvalidArgument
 
 
 class CorruptTar(InvalidArgument):
-    """The bytes aren't a tar archive, or not all of one."""
+    """The data is not a tar archive, or is truncated."""
 
 
 def refuse_header() -> NoReturn:
@@ -27,7 +27,7 @@ def sum_bytes(block: bytes) -> int:
     return (first & 0xFFFF) + (second & 0xFFFF) - 2
 
 
-@lru_cache(256)  # most of them are the same from one header to the next
+@lru_cache(256)  # most values repeat from one header to the next
 def parse_number(field: bytes) -> int:
     """Parse a header's number: octal text, or GNU's base 256 (high bit of the first byte set)."""
     if field[0] & 0x80:
@@ -61,7 +61,7 @@ def parse_pax_records(data: bytes) -> dict[str, bytes]:
 
 
 def _parse_record(data: bytes, at: int) -> tuple[int, bytes, bytes]:
-    """Parse the record at `at`; return its end, key and value."""
+    """Parse the record at `offset`; return its end, key and value."""
     space = data.find(b" ", at, at + 20)
     digits = data[at:space] if space > 0 else b""
     if not digits.isdigit():

@@ -1,16 +1,16 @@
 """Tar archives as streams: one pass, no seeking, bounded memory.
 
-Read: ustar, GNU (long names, sparse files, base-256 numbers) and PAX (also the three PAX shapes of
-sparse files, xattrs as SCHILY.xattr.*). Global PAX headers are passed over, as Docker does.
+Read: ustar, GNU (long names, sparse files, base-256 numbers) and PAX (also the three PAX sparse
+formats, xattrs as SCHILY.xattr.*). Global PAX headers are skipped, as in Docker.
 
     reader = TarReader(source)
-    for entry in reader:            # data of an entry is gone when the next one is asked for
+    for entry in reader:            # advancing discards the previous entry's unread data
         reader.copy_to(descriptor)  # or reader.read(n)
 
-The reader only says what the archive says: names may be absolute, hold ".." or anything else.
-Whoever extracts must check them (store/trees/extractor.py). Names are str with surrogate escapes.
-Messages of damage are those of Go's archive/tar, which Docker's clients show; like there, an
-archive may end at any entry's end, even unpadded. Writing is in lib/tar/writer.py.
+The reader does not sanitize names: they may be absolute or contain "..". The code that extracts
+must check them (store/trees/extractor.py). Names are str with surrogate escapes. Error messages are
+those of Go's archive/tar, which Docker's clients show. As in Go, an archive may end after any
+entry, even without padding. Writing is in lib/tar/writer.py.
 """
 
 import os
@@ -68,7 +68,7 @@ class TarKind(Enum):
     FIFO = b"6"
     UNKNOWN = b"?"
 
-    __hash__ = object.__hash__  # Enum's own is written in Python
+    __hash__ = object.__hash__  # faster than Enum's, which is written in Python
 
 
 _KINDS = {kind.value: kind for kind in TarKind} | {
@@ -128,7 +128,7 @@ class TarReader:
         self._source = source
         self._buffer = memoryview(b"")
         self._at = 0
-        self._left = 0  # data bytes of this entry not yet handed out
+        self._left = 0  # data bytes of this entry not yet returned
         self._padding = 0
         self._entry: TarEntry | None = None
 
@@ -137,7 +137,7 @@ class TarReader:
             yield entry
 
     def read(self, size: int = CHUNK) -> memoryview:
-        """Return up to `size` bytes of the entry's stored data; nothing at its end."""
+        """Return up to `size` bytes of the entry's stored data; empty at its end."""
         size = min(size, self._left)
         if size == 0:
             return memoryview(b"")
@@ -155,7 +155,7 @@ class TarReader:
         return b"".join(self._read_pieces())
 
     def copy_to(self, descriptor: int) -> None:
-        """Write the data to an open, empty file; holes of sparse files stay holes."""
+        """Write the data to an open, empty file; holes of sparse files are preserved."""
         entry = self._entry
         if entry is not None and entry.sparse is not None:
             self._copy_sparse(descriptor, entry)
@@ -164,7 +164,7 @@ class TarReader:
             write_all(descriptor, self.read())
 
     def drain(self) -> None:
-        """Read the source to its end: a digest covers what follows the end of the archive."""
+        """Read the source to its end, because a digest also covers data after the archive."""
         while self._source.read(CHUNK):
             pass
 

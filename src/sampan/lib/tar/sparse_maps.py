@@ -1,7 +1,7 @@
 """Maps of sparse files in tar archives: where the stored data goes in the file.
 
-Four shapes exist: old GNU (type S, in the header and extension blocks), PAX 0.0 and 0.1 (a record
-with numbers) and PAX 1.0 (decimal lines at the beginning of the data). A map is a tuple of
+There are four formats: old GNU (type S, in the header and extension blocks), PAX 0.0 and 0.1 (a
+record with numbers) and PAX 1.0 (decimal lines at the beginning of the data). A map is a tuple of
 (offset, length) in ascending order.
 """
 
@@ -9,7 +9,7 @@ from collections.abc import Callable
 from typing import NoReturn
 
 Runs = tuple[tuple[int, int], ...]
-Map = tuple[int, int, Runs]  # bytes of data that were the map, real size, runs
+Map = tuple[int, int, Runs]  # the map's size within the data, the file's size, its runs
 
 _BLOCK = 512
 _PAIR = 24
@@ -31,7 +31,7 @@ def read_old_gnu(
 
 
 def _parse_pairs(data: bytes, number: Callable[[bytes], int]) -> list[tuple[int, int]]:
-    """Parse the (offset, length) pairs of an old GNU sparse header, using `number` for each."""
+    """Parse the (offset, length) pairs of an old GNU sparse header."""
     pairs = []
     for at in range(0, len(data), _PAIR):
         if data[at] == 0:
@@ -82,7 +82,7 @@ def _read_map_in_data(next_block: Callable[[], bytes]) -> tuple[int, Runs]:
 
 
 def check(runs: Runs, size: int, stored: int, invalid: Callable[[], NoReturn]) -> None:
-    """Call `invalid` unless the runs ascend, lie within the file and add up to `stored` bytes."""
+    """Call `raise_invalid` unless the runs ascend, fit in the file and total `stored` bytes."""
     end = 0
     for offset, length in runs:
         if length < 0 or offset < end:

@@ -1,8 +1,9 @@
 """Write reproducible tar archives.
 
-ustar where that holds everything; else PAX records in front (long or non-ASCII names, big numbers,
-fractions of seconds, xattrs). Files with a map of runs go out sparse (PAX 1.0): their holes cost
-nothing. No access or change times, no user names, no process ids: equal input gives equal bytes.
+Headers are ustar, preceded by PAX records where needed (long or non-ASCII names, large numbers,
+fractional seconds, xattrs). Files with a sparse map are written as PAX 1.0 sparse files, so holes
+take no space. Access and change times, user names and process ids are omitted, so equal input gives
+equal bytes.
 """
 
 import os

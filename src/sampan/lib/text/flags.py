@@ -7,9 +7,9 @@ the first non-flag argument. A flag's kind determines how its value is parsed, u
 `check` function, whose ValueError becomes the error message.
 
 Kinds: bool, string, int, uint, uint16, float, bytes, duration, decimal; list (repeatable, kept
-as given), strings (repeatable, split at commas), map (repeatable key=value), filter. The others
-are words that help shows for a `check`'s own format (port, secret, gpu-request, ...); those in
-REPEATABLE gather their values.
+as given), strings (repeatable, split at commas), map (repeatable key=value), filter. Any other kind
+is the name that help shows for a `check`'s own format (port, secret, gpu-request, ...); those in
+`REPEATABLE_KINDS` accumulate their values.
 """
 
 from __future__ import annotations
@@ -34,10 +34,10 @@ class FlagError(InvalidArgument):
 
 
 class Flag:
-    """One flag. `head` is as help shows it: "-n, --name KIND"; a flag without a kind is a bool.
+    """One flag. `syntax` is as in help: "-n, --name KIND"; a flag without a kind is a bool.
 
-    `shown` is the default displayed in help. `stands_for` makes this flag an alias: its values are
-    stored under the named flag, in command-line order.
+    `shown_default` is the default displayed in help. `alias_of` makes this flag an alias: its
+    values are stored under the named flag, in command-line order.
     """
 
     def __init__(
@@ -100,12 +100,12 @@ class Flags:
         return value if isinstance(value, int) else 0
 
     def items(self, name: str) -> list[str]:
-        """Return the values of a repeatable flag as texts."""
+        """Return the values of a repeatable flag as strings."""
         value = self.value(name)
         return [str(item) for item in value] if isinstance(value, list) else []
 
     def objects(self, name: str) -> list[object]:
-        """Return the values that a repeatable flag's `check` made."""
+        """Return the values that a repeatable flag's `check` returned."""
         value = self.value(name)
         return list(value) if isinstance(value, list) else []
 
@@ -123,7 +123,7 @@ class Flags:
         return result
 
     def store(self, flag: Flag, raw: str) -> None:
-        """Parse `raw` as the flag's kind says, and keep the value. Raises FlagError."""
+        """Parse `raw` by the flag's kind, and store or append the value. Raises FlagError."""
         read = flag.check or READERS.get(flag.kind, str)
         try:
             values = [read(part) for part in _split_value(flag, raw)]
@@ -262,7 +262,7 @@ READERS: dict[str, Callable[[str], object]] = {
 
 
 def _store_long(flags: Flags, known: dict[str, Flag], word: str, rest: Iterator[str]) -> None:
-    """Store a `--name[=value]` flag, taking the next word of `rest` if it needs a value."""
+    """Store a `--name[=value]` flag, consuming the next argument if it needs a value."""
     name, equals, glued = word[2:].partition("=")
     if not name or name.startswith("-"):
         raise FlagError(f"bad flag syntax: {word}")
@@ -275,7 +275,7 @@ def _store_long(flags: Flags, known: dict[str, Flag], word: str, rest: Iterator[
 
 
 def _store_short(flags: Flags, known: dict[str, Flag], word: str, rest: Iterator[str]) -> None:
-    """Store a cluster of short flags such as `-it`; its last one may take a value from `rest`."""
+    """Store a cluster of short flags such as `-it`; the last may consume the next argument."""
     for end, letter in enumerate(word[1:], 2):
         if (flag := known.get(letter)) is None:
             raise FlagError(f"unknown shorthand flag: '{letter}' in {word}")
@@ -293,7 +293,7 @@ def _store_short(flags: Flags, known: dict[str, Flag], word: str, rest: Iterator
 def parse(
     declared: Sequence[Flag], words: Sequence[str], *, interspersed: bool = True
 ) -> tuple[Flags, list[str]]:
-    """Parse a command's words into its flags and the remaining arguments. Raises FlagError."""
+    """Parse a command's arguments into flags and positional arguments. Raises FlagError."""
     long = {"help": HELP} | {flag.name: flag for flag in declared}
     short = {"h": HELP} | {flag.short: flag for flag in declared if flag.short}
     flags = Flags(declared)

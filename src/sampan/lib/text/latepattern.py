@@ -1,7 +1,7 @@
 """Regular expressions that are compiled when they are first used.
 
-Compiling one takes as long as loading a module, and a command line has dozens that this run of it
-doesn't need.
+Compiling one takes as long as loading a module, and the CLI defines dozens that a given command
+does not need.
 """
 
 import re
@@ -9,7 +9,7 @@ from typing import Any
 
 
 class LatePattern:
-    """A stand-in for a compiled pattern, which compiles it when an attribute is first used."""
+    """A proxy for a compiled pattern, which compiles it when an attribute is first used."""
 
     def __init__(self, *given: Any) -> None:
         self._given = given
@@ -21,5 +21,5 @@ class LatePattern:
 
 
 def compile_late(pattern: str, flags: int = 0) -> re.Pattern[str]:
-    """Return a pattern that is compiled at its first use. Functions of `re` don't take it."""
+    """Return a pattern that is compiled at its first use. It can't be passed to `re` functions."""
     return LatePattern(pattern, flags)  # type: ignore[return-value]  # has the same methods

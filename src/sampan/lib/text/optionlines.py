@@ -1,4 +1,4 @@
-"""The lines of a help text that list options, as Docker's programs lay them out.
+"""The lines of a help text that list options, in Docker's layout.
 
 One column of `-s, --name kind`, one of explanations, wrapped at 80 columns.
 """

@@ -1,4 +1,4 @@
-"""Decode text that people save: UTF-8, or UTF-16 as on Windows, with or without a byte order mark.
+"""Decode user-edited text files: UTF-8 or UTF-16 (Windows), with or without a byte order mark.
 
 Only `decode_object` imports `json`: `run` only reads lines, and the import would add 50% to its
 startup time.

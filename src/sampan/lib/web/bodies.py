@@ -4,7 +4,7 @@ Only `Content-Encoding: gzip` (case-insensitive) is decompressed, so a URL yield
 in Docker. aiohttp's own decompression is unsuitable: it accepts truncated gzip data, and older
 releases expand a decompression bomb all at once.
 
-The functions here are for the sessions of `open_session` alone.
+The functions here work only with sessions from `open_session`.
 """
 
 import asyncio
@@ -18,7 +18,7 @@ AS_STORED = {"Accept-Encoding": "identity"}  # for lengths and ranges, which cou
 PIECE_BYTES = 256 << 10
 
 _PACKED_BYTES = 32 << 10
-_HEADER_BYTES = 64 << 10  # of one header; signed addresses and cookies outgrow aiohttp's 8 KB
+_HEADER_BYTES = 64 << 10  # per header; signed URLs and cookies exceed aiohttp's 8 KB
 _GZIP = zlib.MAX_WBITS | 16
 
 
@@ -53,12 +53,12 @@ def is_gzipped(response: aiohttp.ClientResponse) -> bool:
 
 
 async def read_chunks(response: aiohttp.ClientResponse) -> AsyncGenerator[bytes, None]:
-    """Yield the body, unpacked in pieces of at most PIECE_BYTES. Raises aiohttp.ClientError."""
+    """Yield the body; gzip is decompressed in bounded chunks. Raises aiohttp.ClientError."""
     if not is_gzipped(response):
         async for chunk in response.content.iter_any():
             yield chunk
         return
-    member = None  # a gzip may have several
+    member = None  # a gzip stream may have several members
     async for chunk in response.content.iter_chunked(_PACKED_BYTES):
         packed = chunk
         while packed:
@@ -77,7 +77,7 @@ async def read_chunks(response: aiohttp.ClientResponse) -> AsyncGenerator[bytes,
 
 
 async def read_up_to(response: aiohttp.ClientResponse, most_bytes: int) -> bytes:
-    """Return the unpacked body's first `most_bytes`; of a damaged gzip, what could be unpacked."""
+    """Return up to `most_bytes` of the decompressed body; corrupt gzip data ends it early."""
     head = bytearray()
     with suppress(BadGzip):
         async with aclosing(read_chunks(response)) as chunks:

@@ -37,7 +37,7 @@ async def open_url(
     proxies = read_proxies(os.environ)
     target = first = parse_url(url)
     if authorization:
-        target = first = first.with_user(None)  # aiohttp takes one of the two
+        target = first = first.with_user(None)  # aiohttp rejects both together
     async with open_session(timeout=limits) as session:
         for _ in range(REDIRECTS + 1):
             own = authorization and is_same_origin(target, first)
@@ -65,6 +65,6 @@ def parse_url(text: str) -> URL:
 
 
 def is_same_origin(url: URL, other: URL) -> bool:
-    """Compare scheme, host and port; proxies often write out a port that is the default."""
+    """Compare scheme, host and port; an explicit default port equals an omitted one."""
     same_host = (url.host or "").lower() == (other.host or "").lower()
     return same_host and (url.scheme, url.port) == (other.scheme, other.port)

@@ -1,6 +1,6 @@
-"""Describe failed HTTP requests in the words of Go's net package, which users search for.
+"""Describe failed HTTP requests with the messages of Go's net package, which users search for.
 
-aiohttp's own texts have Python's objects in them.
+aiohttp's own messages contain the reprs of Python objects.
 """
 
 import errno
@@ -15,7 +15,7 @@ _EXPIRED = frozenset({9, 10})
 
 
 def describe_failure(error: Any) -> str:
-    """Return why a request got no response (DNS, TCP, TLS, time-out), in Go's words."""
+    """Return why a request got no response (DNS, TCP, TLS, timeout), with Go's message."""
     if isinstance(error, aiohttp.ClientConnectorDNSError):
         return f"dial tcp: lookup {error.host}: no such host"
     if isinstance(error, aiohttp.ClientConnectorCertificateError):
@@ -42,7 +42,7 @@ def _describe_other(error: BaseException) -> str:
         return f"proxyconnect: {error.status} {error.message}"
     if isinstance(error, OSError):
         return _describe_os_error(error)
-    if isinstance(error, UnicodeError):  # Python's codec for names of hosts
+    if isinstance(error, UnicodeError):  # the IDNA codec rejected the hostname
         return "dial tcp: lookup: no such host"
     return str(error) or type(error).__name__
 

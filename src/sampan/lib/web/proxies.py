@@ -1,8 +1,8 @@
 """Choose a request's proxy from HTTP_PROXY, HTTPS_PROXY and NO_PROXY, as Go's programs do.
 
 Docker's users write these for Go (golang.org/x/net/http/httpproxy), whose rules are wider than
-curl's or Python's. A proxy may lack its scheme (`proxy:3128`). Entries of NO_PROXY, whatever their
-case:
+curl's or Python's. A proxy's scheme is optional (`proxy:3128`). NO_PROXY entries are
+case-insensitive:
 
     *                 nothing is proxied
     10.0.0.0/8        literal addresses in the network

@@ -8,7 +8,7 @@ As in BuildKit, the user name is also redacted, because it is often a token.
 import re
 
 _MASK = "xxxxx"
-# What stands before the last @ of the authority, which ends at the first slash, ? or #.
+# Matches up to the last @ of the authority, which ends at the first slash, ? or #.
 _WITH_USER = re.compile(r"(?i)\b([a-z][a-z0-9+.-]{0,31}://)([^\s/?#\"'<>]*)@")
 
 

@@ -26,7 +26,7 @@ class Rebalancer(Reconciler[str]):
     """Moves tasks of services with the rebalance label. Keys are ids of services."""
 
     def seed(self) -> Iterator[str]:
-        """Yield the ids of all services with the rebalance label, to plan at the start."""
+        """Yield the ids of all services with the rebalance label."""
         return (
             service.id for service in self.tables.all(Service) if get_rebalance_ns(service.spec)
         )
@@ -41,7 +41,11 @@ class Rebalancer(Reconciler[str]):
         return ()
 
     def plan(self, key: str) -> Iterable[Group]:
-        """Plan at most one move of a task that evens the service out, at its label's pace."""
+        """Plan at most one task move that improves the service's spread.
+
+        Requeues the key instead if the service is not stable or a task is newer than the label's
+        interval.
+        """
         service = self.tables.find(Service, key)
         pace_ns = get_rebalance_ns(service.spec) if service else 0
         if service is None or not pace_ns or find_unsettled(service, self.tables):
@@ -73,7 +77,7 @@ def plan_move(task: Task) -> Update:
 
 
 def list_targets(tables: Tables) -> list[Node]:
-    """Return the nodes that take new tasks."""
+    """Return the nodes that accept new tasks."""
     return list(filter(is_available, tables.all(Node)))
 
 

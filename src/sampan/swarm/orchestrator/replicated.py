@@ -1,9 +1,9 @@
 """Replicated services: one slot per replica, numbered from 1.
 
-A slot is occupied by its wanted tasks, or by its last task if the restart policy forbids a restart.
-Scaling up fills the lowest free slots. Scaling down keeps the most even spread, and prefers to
-remove tasks that are not running. The updater gets the remaining slots. The restarter handles task
-exits, so they cause no work here.
+A slot is occupied by its desired tasks, or by its last task if the restart policy forbids a
+restart. Scaling up fills the lowest free slots. Scaling down keeps the most even spread, and
+prefers to remove tasks that are not running. The updater gets the remaining slots. The restarter
+handles task exits, so they cause no work here.
 """
 
 from collections.abc import Iterable, Iterator, Mapping
@@ -19,7 +19,7 @@ from sampan.swarm.store.interface import StoreAction, StoreEvent
 
 
 def split_surplus(slots: Iterable[Slot], count: int) -> tuple[list[Slot], list[Slot]]:
-    """Return the `count` slots that stay, evenly spread and running if possible, and the rest."""
+    """Split slots into the `count` to keep (evenly spread, running if possible) and the rest."""
     copies: dict[str, int] = {}
     ranked: list[tuple[tuple[bool, int], Slot]] = []
     for slot in sorted(slots, key=lambda slot: (not _is_running(slot), slot[0].slot)):
@@ -32,7 +32,7 @@ def split_surplus(slots: Iterable[Slot], count: int) -> tuple[list[Slot], list[S
 
 
 def list_free_slots(taken: Mapping[int, object], count: int) -> Iterator[int]:
-    """Yield the `count` lowest slot numbers, from 1, that aren't taken."""
+    """Yield the `count` lowest slot numbers, from 1, that are not in `used`."""
     number = 0
     while count > 0:
         number += 1
@@ -46,14 +46,14 @@ def _is_running(slot: Slot) -> bool:
 
 
 class ReplicatedServices(SlotKeeper[str]):
-    """Keeps the number of slots of replicated services. Keys are ids of services."""
+    """Maintains the replica count of replicated services. Keys are service ids."""
 
     def seed(self) -> Iterator[str]:
-        """Yield the ids of all services, to plan at the start."""
+        """Yield the ids of all services."""
         return (service.id for service in self.tables.all(Service))
 
     def keys(self, event: StoreEvent) -> Iterable[str]:
-        """Return the service's id if it changed, or a wanted task was removed or is to move."""
+        """Return the service's id if it changed, or a desired task was removed or must move."""
         item = event.item
         if isinstance(item, Service):
             return () if event.action == StoreAction.REMOVED else (item.id,)

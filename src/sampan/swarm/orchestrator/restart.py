@@ -1,4 +1,4 @@
-"""Restarts: replaces a task that ended or whose node is lost or drained.
+"""Restarts: replaces a task that terminated or whose node is down or drained.
 
 A task never runs twice. One transaction sets its desired state to shutdown and, if the policy
 allows, creates a successor from the current spec in desired state ready. The starter releases the
@@ -65,7 +65,7 @@ def may_restart(task: Task, slot: Iterable[Task], now_ns: int, *, job: bool = Fa
 
 
 def list_occupants(service: Service, slot: Sequence[Task], now_ns: int) -> list[Task]:
-    """Return the tasks that occupy a slot: the wanted ones, or the last if it isn't restarted."""
+    """Return the tasks that occupy a slot: the desired tasks, or the last if not restarted."""
     running = [task for task in slot if is_wanted(task)]
     if running:
         return running
@@ -79,18 +79,18 @@ def list_occupants(service: Service, slot: Sequence[Task], now_ns: int) -> list[
 
 
 class Restarter(Reconciler[str]):
-    """Replaces ended and stranded tasks in all modes of services. Keys are ids of tasks."""
+    """Replaces terminated tasks and tasks on unusable nodes, in all modes. Keys are task ids."""
 
     def __init__(self, store: Store, clock: Clock, starter: TaskStarter) -> None:
         super().__init__(store, clock)
         self._starter = starter
 
     def seed(self) -> Iterator[str]:
-        """Yield the ids of all tasks that may need a successor, to plan at the start."""
+        """Yield the ids of all tasks that may need a successor."""
         return (task.id for task in self.tables.all(Task) if self._needs_care(task))
 
     def keys(self, event: StoreEvent) -> Iterable[str]:
-        """Return the ids of the tasks that the event ended or left on an unusable node."""
+        """Return the ids of the tasks that the event terminated or left on an unusable node."""
         item = event.item
         if isinstance(item, Task):
             gone = event.action == StoreAction.REMOVED
@@ -101,7 +101,11 @@ class Restarter(Reconciler[str]):
         return ()
 
     def plan(self, key: str) -> Iterable[Group]:
-        """Plan the task's shutdown and, if its restart policy allows it, a successor."""
+        """Plan the task's shutdown and, if its restart policy allows it, a successor.
+
+        Registers the successor's start delay with the starter. A task that failed before it was
+        started is requeued until its own delay has passed.
+        """
         task = self.tables.find(Task, key)
         service = self.tables.find(Service, task.service_id) if task else None
         if task is None or service is None or not self._needs_care(task):
@@ -119,13 +123,13 @@ class Restarter(Reconciler[str]):
         slot = self.tables.tasks_at(get_place(task))
         stays = _is_handing_over(task, node)
         if stays and find_heir(sibling for sibling in slot if is_wanted(sibling)) is not None:
-            return []  # the starter retires it
+            return []  # the starter shuts it down
         retired = plan_desired(task, TaskState.SHUTDOWN)
         now_ns = self.clock.now_ns()
         if _is_superseded(task, slot) or not may_restart(task, slot, now_ns, job=is_job(service)):
             return [retired]
         successor = make_successor(service, now_ns, task, slot)
-        # leaving a drained node is no failure: no delay (swarmkit)
+        # Leaving a drained node is not a failure, so there is no delay (as in swarmkit).
         drained = node is not None and node.spec.Availability == DRAIN
         delay_ns = 0 if drained else get_restart_policy(task.spec).delay_ns
         self._starter.expect(successor.id, delay_ns)
@@ -137,7 +141,7 @@ class Restarter(Reconciler[str]):
             self._starter.forget(change.item.id)
 
     def _needs_care(self, task: Task) -> bool:
-        """Return whether a service's wanted task has ended or is on an unusable node."""
+        """Return whether a service's desired task has terminated or is on an unusable node."""
         if not is_wanted(task) or not task.service_id:
             return False
         if has_task_ended(task):
@@ -146,12 +150,12 @@ class Restarter(Reconciler[str]):
 
 
 def _is_handing_over(task: Task, node: Node | None) -> bool:
-    """Return whether the task must run on until its moving volumes are on another node."""
+    """Return whether the task must keep running until its moving volumes are on another node."""
     there = node is not None and node.status.state != NodeState.DOWN
     return there and is_on_node(task) and has_moving_volumes(task.spec)
 
 
 def _is_superseded(task: Task, slot: Iterable[Task]) -> bool:
-    """Return whether a newer task of its slot is wanted already, as in a start-first update."""
+    """Return whether a newer task of its slot is already desired, as in a start-first update."""
     newest = sort_by_age(sibling for sibling in slot if is_wanted(sibling))[-1:]
     return bool(newest) and newest[0].id != task.id

@@ -1,6 +1,6 @@
 """One rolling update (or rollback) of one service: its workers, its failures, its status.
 
-The statuses are pure functions from a service to what it becomes; see update.py for the states.
+Status transitions are pure functions that return the updated service; see update.py for the states.
 """
 
 import asyncio
@@ -67,7 +67,7 @@ def mark_begun(service: Service, now_ns: int) -> Service | None:
 
 
 def mark_finished(service: Service, now_ns: int) -> Service | None:
-    """Return the service with its update or rollback completed, or None if none runs."""
+    """Return the service with its update or rollback completed, or None if none is running."""
     if service.update_state == "rollback_started":
         return _set_status(service, now_ns, "rollback_completed", "rollback completed")
     if service.update_state == "updating":
@@ -84,7 +84,7 @@ def mark_paused(service: Service, now_ns: int, *, task_id: str) -> Service | Non
 
 
 def mark_rolling_back(service: Service, now_ns: int, *, task_id: str) -> Service | None:
-    """Return the service reverted to its previous spec and version, or else paused."""
+    """Return the service reverted to its previous spec and version; paused if it has none."""
     if service.previous_spec is None:
         return mark_paused(service, now_ns, task_id=task_id)
     message = f"update rolled back due to failure or early termination of task {task_id}"
@@ -122,7 +122,7 @@ class RollingUpdate:
         spec = service.spec
         self._policy = get_rollout(spec.RollbackConfig if self._rolls_back else spec.UpdateConfig)
         self._monitor_ns = compute_monitor_ns(self._policy)
-        self._ran_at: dict[str, int] = {}  # the new tasks; 0 until they run
+        self._ran_at: dict[str, int] = {}  # by new task id; 0 until it runs
         self._failed: set[str] = set()
         self._arrived: dict[str, asyncio.Event] = {}
         self._group: TaskGroup | None = None
@@ -162,7 +162,7 @@ class RollingUpdate:
         return not self.stopped
 
     async def record(self, restatus: Restatus) -> None:
-        """Store the status that `restatus` gives the service, unless its spec has changed."""
+        """Store the service as `transition` changes it, unless it was removed or has a new spec."""
 
         def plan() -> list[Change]:
             service = self._store.tables.find(Service, self.service.id)
@@ -199,7 +199,12 @@ class RollingUpdate:
         return arrived
 
     def _count_failure(self, task: Task) -> None:
-        """Count a new task's failure; pause or roll back once too many have failed."""
+        """Count a new task's failure; pause or roll back once too many have failed.
+
+        Ignores failures after the monitor period, and all failures if the action is `continue`.
+        Above the policy's failure ratio, sets `stopped` and stores the new status in the
+        background.
+        """
         policy = self._policy
         ran_at = self._ran_at[task.id]
         late = ran_at and self._clock.monotonic_ns() - ran_at > self._monitor_ns
@@ -231,7 +236,7 @@ class RollingUpdate:
                 return
 
     async def _replace(self, slot: Slot) -> None:
-        """Replace the slot's task by one of the new spec, and wait until that runs or fails."""
+        """Replace the slot's task with an up-to-date task, and wait until it runs or fails."""
         first = find_heir(slot) or slot[0]
         if first.id in self._arrived:
             await self._arrived[first.id].wait()
@@ -240,7 +245,7 @@ class RollingUpdate:
             self.service, self._clock.now_ns(), first, self._list_slot(first)
         )
         moves = any(task.moves for task in slot)
-        hands_over = has_moving_volumes(successor.spec)  # the old one runs until this is ready
+        hands_over = has_moving_volumes(successor.spec)  # old task runs until ready
         starts_first = hands_over or moves or self._policy.order == Order.START_FIRST
         if starts_first and not hands_over:
             successor = replace(successor, desired_state=TaskState.RUNNING)
@@ -249,13 +254,17 @@ class RollingUpdate:
         if not await self._write(partial(self._plan_slot, slot, successor, starts_first)):
             return
         if self._store.tables.find(Task, successor.id) is None:
-            return  # a task of the new spec was there
+            return  # the slot already had an up-to-date task
         await arrived.wait()
         if starts_first and self._ran_at[successor.id]:
             await self._write(partial(self._plan_retirement, successor.id))
 
     def _plan_slot(self, slot: Slot, successor: Task, starts_first: bool) -> list[Change]:
-        """Plan the successor's creation and the old tasks' shutdown; `starts_first` spares one."""
+        """Plan the successor's creation and the old tasks' shutdown.
+
+        With `starts_first`, one old task keeps serving. No successor is created if the slot already
+        has an up-to-date task or no longer exists.
+        """
         present = [task for task in self._list_slot(slot[0]) if is_wanted(task)]
         heir = find_heir(present)
         if heir is not None and not self._is_dirty(heir):
@@ -266,7 +275,7 @@ class RollingUpdate:
             kept = max(clean, key=lambda task: (task.desired_state, task.first_version))
             return plan_shutdown(task for task in present if task.id != kept.id)
         if not present:
-            return []  # the slot was taken away meanwhile
+            return []  # the slot was removed in the meantime
         # Keep exactly one task serving; an interrupted update may have left several.
         kept_ids = {_choose_serving(present).id} if starts_first else set()
         return [
@@ -283,7 +292,7 @@ class RollingUpdate:
         return plan_shutdown(slot[: [task.id for task in slot].index(successor_id)])
 
     def _list_resting(self, slot: Slot) -> Slot:
-        """Return the slot's ended, unrestarted task if it is still the newest."""
+        """Return the slot's terminated, unrestarted task if it is still the newest."""
         ids = {task.id for task in slot}
         newest = sort_by_age(
             task for task in self._list_slot(slot[0]) if task.desired_state < TaskState.REMOVE
@@ -298,7 +307,7 @@ class RollingUpdate:
         return is_dirty(self.service, task, self._store.tables)
 
     async def _write(self, plan: Callable[[], list[Change]]) -> bool:
-        """Plan and write changes until that succeeds; return whether there were any."""
+        """Plan and write changes, retrying all store errors; return whether there were any."""
         while True:
             changes = plan()
             if not changes:

@@ -19,16 +19,17 @@ from sampan.swarm.model import ScalingStatus
 NEAR = 0.1
 SETTLE_NS = 30 * NANOS  # after a change, until the new tasks have their share of the load
 
-CPU, REQUESTS = "% of one CPU", " connections/s"  # what loads are counted in
+CPU, REQUESTS = "% of one CPU", " connections/s"  # the units of loads
 
-Loads = Mapping[str, Sequence[int]]  # of the tasks that run, by unit
+Loads = Mapping[str, Sequence[int]]  # the loads of the running tasks, by unit
 
 
 class Scaling(Struct, frozen=True):
     """A service's autoscaling settings.
 
     The per-task targets are `cpu` (percent of the limit, or of one CPU) and `requests` (connections
-    per second). 0 disables a target.
+    per second). 0 disables a target. `least` and `most` bound the replica count, and `calm_ns` is
+    the cooldown before scaling down.
     """
 
     least: int

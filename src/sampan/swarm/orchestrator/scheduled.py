@@ -20,14 +20,14 @@ from sampan.swarm.store.interface import StoreAction, StoreEvent, Update
 
 
 class ScheduledJobs(Reconciler[str]):
-    """Starts the runs of jobs with a schedule. Keys are ids of services."""
+    """Starts the runs of scheduled jobs. Keys are service ids."""
 
     def seed(self) -> Iterator[str]:
-        """Yield the ids of all jobs with a schedule, to plan at the start."""
+        """Yield the ids of all jobs with a schedule."""
         return (service.id for service in self.tables.all(Service) if find_schedule(service.spec))
 
     def keys(self, event: StoreEvent) -> Iterable[str]:
-        """Return the job's id if a scheduled job changed or a job's task ended."""
+        """Return the job's id if a scheduled job changed or a job's task terminated."""
         item = event.item
         if isinstance(item, Service) and event.action != StoreAction.REMOVED:
             return (item.id,) if find_schedule(item.spec) else ()
@@ -56,7 +56,7 @@ class ScheduledJobs(Reconciler[str]):
         return [[Update(replace(service, job=begin_run(job, now_ns)))]]
 
     def _is_running(self, service: Service, job: JobStatus) -> bool:
-        """Return whether tasks of the last run are active or still to come."""
+        """Return whether tasks of the last run are active or not yet created."""
         present = [t for t in self.tables.tasks_of(service.id) if t.job_iteration == job.iteration]
         if any(self._is_open(service, task) for task in present):
             return True
@@ -73,7 +73,10 @@ class ScheduledJobs(Reconciler[str]):
 
 
 def find_next_due(schedule: CronSchedule, job: JobStatus, now_ns: int) -> int | None:
-    """Return when the job is due next. Older managers record only `last_execution_ns`."""
+    """Return when the job is due next, or None if the schedule never matches again.
+
+    Older managers record only `last_execution_ns`.
+    """
     is_doubted = job.considered_ns and is_ahead(job.last_execution_ns, now_ns)
     since_ns = job.considered_ns if is_doubted else max(job.considered_ns, job.last_execution_ns)
     due_ns = schedule.find_next_after(since_ns)

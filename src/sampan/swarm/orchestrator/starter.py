@@ -1,7 +1,7 @@
 """Starts tasks held in desired state ready, once their delay has passed and their slot is free.
 
 A slot is free when it has no stopping task on a live node, or after one minute. A task's creator
-can set the delay with `expect`. Otherwise, as after a leader change, the restart policy's delay
+can set the delay with `set_delay`. Otherwise, as after a leader change, the restart policy's delay
 applies from the task's creation.
 
 A task with moving volumes becomes ready while its predecessor still runs. The starter then shuts
@@ -33,7 +33,7 @@ LONGEST_WAIT_NS = 60 * NANOS
 
 
 class TaskStarter(Reconciler[str]):
-    """Lets waiting tasks run. Keys are ids of tasks."""
+    """Starts tasks that wait in desired state ready. Keys are task ids."""
 
     def __init__(self, store: Store, clock: Clock) -> None:
         super().__init__(store, clock)
@@ -41,20 +41,23 @@ class TaskStarter(Reconciler[str]):
         self._made_ns: dict[str, int] = {}  # by the monotonic clock
 
     def expect(self, task_id: str, delay_ns: int) -> None:
-        """Note that a task is about to be created, and may start `delay_ns` after that."""
+        """Set the start delay of a task that is about to be created, counted from its creation."""
         self._delays[task_id] = delay_ns
 
     def forget(self, task_id: str) -> None:
-        """Drop the start delay that was noted for the task."""
+        """Drop the start delay that was set for the task."""
         self._delays.pop(task_id, None)
         self._made_ns.pop(task_id, None)
 
     def seed(self) -> Iterator[str]:
-        """Yield the ids of all tasks that wait to start, to plan at the start."""
+        """Yield the ids of all tasks that wait to start."""
         return (task.id for task in self.tables.all(Task) if _is_waiting(task))
 
     def keys(self, event: StoreEvent) -> Iterable[str]:
-        """Return the ids of the waiting tasks that the event may allow to start."""
+        """Return the ids of the waiting tasks that the event may allow to start.
+
+        Also forgets the delay of a task that was removed or is no longer desired ready.
+        """
         item = event.item
         if isinstance(item, Task):
             if event.action == StoreAction.REMOVED or item.desired_state != TaskState.READY:
@@ -73,7 +76,7 @@ class TaskStarter(Reconciler[str]):
         return ()
 
     def measure_delay_ns(self, task: Task) -> int:
-        """Return the remaining delay of a task that is desired ready, even if it has ended."""
+        """Return the remaining delay of a task that is desired ready, even if it terminated."""
         delay_ns = self._delays.get(task.id, get_restart_policy(task.spec).delay_ns)
         return delay_ns - self._measure_age_ns(task)
 
@@ -114,7 +117,7 @@ class TaskStarter(Reconciler[str]):
         ]
 
     def _is_away(self, task: Task) -> bool:
-        """Return whether the task's node is down or gone, or it has none and is unwanted."""
+        """Return whether the task's node is down or gone, or it is unassigned and undesired."""
         node = self.tables.find(Node, task.node_id)
         if not task.node_id:
             return not is_wanted(task)
@@ -138,7 +141,7 @@ class TaskStarter(Reconciler[str]):
 
 
 def _is_waiting(task: Task) -> bool:
-    """Return whether the task is held in the desired state READY and hasn't ended."""
+    """Return whether the task is held in the desired state READY and has not terminated."""
     return task.desired_state == TaskState.READY and not has_task_ended(task)
 
 

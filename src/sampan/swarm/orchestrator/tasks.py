@@ -1,7 +1,7 @@
 """Task constructors and predicates shared by the orchestrators.
 
-A slot is the list of tasks at one place that are wanted to run. It has one task, or two while an
-update starts the new before the old one stops. Nothing here writes.
+A slot is the list of one replica's tasks that are desired to run. It has one task, or two while an
+update starts the new task before the old one stops. Nothing here writes to the store.
 """
 
 import hashlib
@@ -49,7 +49,7 @@ def make_task(
     desired: TaskState = TaskState.RUNNING,
     after: Iterable[Task] = (),
 ) -> Task:
-    """Return a new task of the service's current spec. `after` holds the tasks in its slot.
+    """Return a new task of the service's current spec. `predecessors` are its slot's tasks.
 
     The id is deterministic, so if two managers briefly both lead, the store accepts only one task.
     """
@@ -70,14 +70,14 @@ def make_task(
 
 
 def make_successor(service: Service, now_ns: int, old: Task, after: Iterable[Task]) -> Task:
-    """Return a new task for the place of `old`, which waits in state ready."""
+    """Return a new task for the slot (or node) of `old`, in desired state ready."""
     node_id = "" if old.slot else old.node_id
     ready = TaskState.READY
     return make_task(service, now_ns, slot=old.slot, node_id=node_id, desired=ready, after=after)
 
 
 def _derive_id(service: Service, slot: int, node_id: str, after: Iterable[Task]) -> str:
-    """Hash the service id, spec version, slot, node and newest task in `after` into an id.
+    """Hash the service id, spec version, slot, node and newest predecessor into an id.
 
     A job uses its iteration instead of the spec version, which may change within a run.
     """
@@ -97,12 +97,12 @@ def is_wanted(task: Task) -> bool:
 
 
 def is_on_node(task: Task) -> bool:
-    """Return whether the task has been assigned and hasn't ended."""
+    """Return whether the task has been assigned and has not terminated."""
     return TaskState.ASSIGNED <= task.status.state <= TaskState.RUNNING
 
 
 def is_serving(task: Task) -> bool:
-    """Return whether the task is running and wanted, so that it may receive traffic."""
+    """Return whether the task is running and desired, so that it may receive traffic."""
     return task.status.state == TaskState.RUNNING and is_wanted(task)
 
 
@@ -111,20 +111,20 @@ def plan_shutdown(tasks: Iterable[Task]) -> list[Change]:
 
 
 def plan_desired(task: Task, state: TaskState) -> list[Change]:
-    """Return the change that raises the task's desired state; none if it is that far already."""
+    """Return the change that raises the task's desired state; [] if it is already that high."""
     if task.desired_state >= state:
         return []
     return [Update(replace(task, desired_state=state))]
 
 
 def advance_task(task: Task, state: TaskState, now_ns: int, message: str, err: str = "") -> Task:
-    """Return the task as observed in another state."""
+    """Return a copy of the task with a new observed state."""
     status = replace(task.status, state=state, timestamp_ns=now_ns, message=message, err=err)
     return replace(task, status=status)
 
 
 def is_available(node: Node) -> bool:
-    """Return whether the node takes new tasks."""
+    """Return whether the node accepts new tasks."""
     return node.status.state == NodeState.READY and node.spec.Availability in {"", "active"}
 
 
@@ -175,7 +175,7 @@ def is_dirty(service: Service, task: Task, tables: Tables) -> bool:
 
 
 def find_heir(slot: Iterable[Task]) -> Task | None:
-    """Return the newest of a slot's wanted tasks if it waits for the volumes of an older one."""
+    """Return the newest of a slot's desired tasks if it waits for an older task's volumes."""
     ordered = sort_by_age(slot)
     if len(ordered) < 2 or ordered[-1].desired_state != TaskState.READY:
         return None
@@ -205,7 +205,7 @@ def _strip_constraints(spec: TaskSpec) -> TaskSpec:
 
 
 def _is_endpoint_of(spec: ServiceSpec, endpoint: ServiceEndpoint) -> bool:
-    """Return whether the endpoint has the ports that the spec asks for; 0 asks for any."""
+    """Return whether the endpoint has the spec's mode and ports; port 0 matches any."""
     asked = list_ports(spec)
     if endpoint.mode != get_endpoint_mode(spec) or len(asked) != len(endpoint.ports):
         return False
@@ -213,7 +213,7 @@ def _is_endpoint_of(spec: ServiceSpec, endpoint: ServiceEndpoint) -> bool:
 
 
 def is_same_port(asked: PortConfig, given: PortConfig) -> bool:
-    """Return whether `given` satisfies `asked`, where published port 0 matches any."""
+    """Return whether `assigned` satisfies `requested`; published port 0 matches any."""
     return (
         asked.PublishedPort in {0, given.PublishedPort}
         and asked.TargetPort == given.TargetPort

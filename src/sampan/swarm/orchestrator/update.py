@@ -5,14 +5,15 @@
                   |  +--> failures, action rollback -----+      +--> failures --> rollback_paused
                   +--> failures, action pause --> paused
 
-Orchestrators pass a service's slots to `consider`. If any is dirty, a `RollingUpdate` runs until it
-completes, fails or is superseded by a new spec. Its workers replace slots in one of two orders:
+Orchestrators pass a service's slots to `request_update`. If any is dirty, a `RollingUpdate` runs
+until it completes, fails or is superseded by a new spec. Its workers replace slots in one of two
+orders:
 
     stop-first   new task desired ready, old ones shut down; the starter lets the new one run
     start-first  new task desired running; old ones shut down once it runs
 
-A new task counts as failed if it ends before running or within the monitor period. Progress is
-derived from the tasks, so a new leader resumes the update and restarts the monitoring.
+A new task counts as failed if it terminates before running or within the monitor period. Progress
+is derived from the tasks, so a new leader resumes the update and restarts the monitoring.
 """
 
 import asyncio
@@ -79,7 +80,7 @@ class Updates:
                         self._note(event)
 
     def _note(self, event: StoreEvent) -> None:
-        """Tell a running update about its task's event, or cancel it if its service is removed."""
+        """Pass a task event to its service's update; cancel the update of a removed service."""
         item = event.item
         if isinstance(item, Task):
             running = self._running.get(item.service_id)
@@ -95,7 +96,7 @@ class Updates:
             running.task.cancel()
 
     async def _serve(self, group: TaskGroup) -> None:
-        """Start each requested rolling update, in place of the service's running one."""
+        """Start each requested rolling update, cancelling the service's running one."""
         while True:
             await self._wake.wait()
             self._wake = asyncio.Event()
@@ -107,7 +108,7 @@ class Updates:
                 rolling.task = group.create_task(self._carry_out(rolling))
 
     async def _carry_out(self, rolling: RollingUpdate) -> None:
-        """Run one update and record its status at the start and the end."""
+        """Run one update and store its status; log errors. Repeats if slots became dirty."""
         service_id = rolling.service.id
         try:
             if rolling.dirty:
@@ -136,7 +137,7 @@ class Updates:
 
 
 class SlotKeeper(Reconciler[Key]):
-    """The base of the orchestrators that fill slots and have outdated ones updated."""
+    """The base of the orchestrators that fill slots and request updates of outdated slots."""
 
     def __init__(self, store: Store, clock: Clock, starter: TaskStarter, updates: Updates) -> None:
         super().__init__(store, clock)

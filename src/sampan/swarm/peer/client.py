@@ -24,8 +24,8 @@ from sampan.swarm.peer import faults
 from sampan.swarm.peer.credentials import MANAGER_NAME
 from sampan.swarm.peer.methods import PeerMethod, Question, Reply
 
-CONNECT_S = 1.5  # two attempts of TCP: after a partition, the next is tried soon
-STREAM_START_S = 20.0  # for a stream's first answer: a paused manager keeps its connections open
+CONNECT_S = 1.5  # two TCP attempts; after a partition, the next manager is tried soon
+STREAM_START_S = 20.0  # a paused manager keeps its connections open
 
 
 class NodeUnreachable(Unavailable):
@@ -39,7 +39,7 @@ class NoManager(Unavailable):
 
 
 class KnownManagers:
-    """Addresses (host:port) of managers: the one that answered last first, others at random."""
+    """Addresses (host:port) of managers: the last to respond first, the others shuffled."""
 
     def __init__(self, addresses: Iterable[str]) -> None:
         self._addresses = list(dict.fromkeys(addresses))
@@ -55,7 +55,7 @@ class KnownManagers:
         return [self._favourite, *others] if self._favourite in self._addresses else others
 
     def answered(self, address: str) -> None:
-        """Prefer this manager from now on, because it answered."""
+        """Prefer this manager from now on, because it responded."""
         self._favourite = address
 
     def failed(self, address: str) -> None:
@@ -102,7 +102,7 @@ class PeerClient:
     async def stream(
         self, address: str, path: str, body: object, *, silence_s: float | None = None
     ) -> AsyncIterator[AsyncIterator[bytes]]:
-        """Like `download`, but yield lines, and wait at most STREAM_START_S for an answer."""
+        """Like `download`, but yield lines, and limit the wait for the response headers."""
         try:
             async with (
                 asyncio.timeout(STREAM_START_S) as start,
@@ -145,7 +145,7 @@ class PeerClient:
     ) -> AsyncIterator[aiohttp.ClientResponse]:
         """Yield the response, whatever its status, from a manager or the node with id `server`.
 
-        Raises NodeUnreachable, also when nothing arrives for `silence_s`.
+        Raises NodeUnreachable, also when nothing arrives for `read_timeout_s`.
         """
         if self._closed:
             raise NodeUnreachable(address, "the client is closed")

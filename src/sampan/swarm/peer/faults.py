@@ -1,4 +1,4 @@
-"""Failures between nodes: as JSON on the wire, as the same kind of exception at the other end."""
+"""Encodes errors as JSON for other nodes, and decodes them into the same exception class."""
 
 import msgspec
 
@@ -6,7 +6,7 @@ from sampan import errors
 from sampan.errors import Internal, SampanError
 from sampan.swarm.store.interface import NoQuorum, OutOfDate
 
-# status by kind; the first kind that a failure is an instance of counts
+# The first class that an error is an instance of decides, so subclasses come first.
 _STATUSES: dict[type[SampanError], int] = {
     NoQuorum: 503,
     OutOfDate: 409,
@@ -38,7 +38,7 @@ def encode(error: SampanError) -> tuple[int, bytes]:
 
 
 def decode(body: bytes) -> SampanError:
-    """Return the error that another node's answer reports."""
+    """Return the error in another node's response; Internal if it is unknown or malformed."""
     try:
         fault = msgspec.json.decode(body, type=PeerFault)
     except msgspec.DecodeError:

@@ -20,7 +20,11 @@ Reply = TypeVar("Reply")
 
 
 class PeerMethod(Struct, Generic[Question, Reply], frozen=True):
-    """A call with one JSON value each way. `roles` may make it; a `NoneType` question: no body."""
+    """A call with one JSON value each way.
+
+    `question` is the request type (`NoneType` for no body), `reply` the response type, and `roles`
+    the node roles that may make the call.
+    """
 
     path: str
     question: type[Question]
@@ -35,7 +39,7 @@ class PeerMethod(Struct, Generic[Question, Reply], frozen=True):
         *,
         before: Callable[[], Awaitable[None]] | None = None,
     ) -> PeerRoute:
-        """Return a route that awaits `before`, then calls `serve` with the caller's node id."""
+        """Return a route that awaits `before`, then calls `handler` with the caller's node id."""
 
         async def handle(call: PeerCall, question: Question) -> Reply:
             if before is not None:
@@ -46,7 +50,7 @@ class PeerMethod(Struct, Generic[Question, Reply], frozen=True):
         return self.route_call(handle)
 
     def route_call(self, serve: Callable[[PeerCall, Question], Awaitable[Reply]]) -> PeerRoute:
-        """Return a route whose `serve` gets the whole call, with address and certificate."""
+        """Return a route whose `handler` gets the whole call, with address and certificate."""
 
         async def handle(call: PeerCall) -> web.StreamResponse:
             question = None if self.question is NoneType else await call.body(self.question)

@@ -29,7 +29,7 @@ ANYONE: frozenset[str] = frozenset()
 MEMBERS = frozenset({"worker", "manager"})
 MANAGERS = frozenset({"manager"})
 MAX_BODY_BYTES = 64 << 20
-STRANGERS_BODY_BYTES = 64 << 10  # a request for a certificate has some hundred bytes
+STRANGERS_BODY_BYTES = 64 << 10  # a CSR has a few hundred bytes
 CLOSING_S = 1.0
 
 Body = TypeVar("Body")
@@ -44,7 +44,7 @@ class PeerCall:
     ) -> None:
         self.request = request
         self.identity = identity
-        self.certificate = certificate  # the one that the caller shows, PEM
+        self.certificate = certificate  # the caller's client certificate, PEM
 
     @property
     def node_id(self) -> str:
@@ -74,8 +74,11 @@ class PeerCall:
     async def answer_stream(
         self, chunks: AsyncIterator[bytes], *, first: bytes | None = None
     ) -> web.StreamResponse:
-        """Send `first` at once, then the chunks. Without `first`, the answer begins with the first
-        chunk, so that a failure before it is an ordinary error answer."""
+        """Send `first` immediately, then the chunks.
+
+        Without `first`, the response begins with the first chunk, so that an earlier failure is an
+        ordinary error response.
+        """
         if first is None:
             first = await anext(chunks)
         response = web.StreamResponse()
@@ -153,7 +156,7 @@ class PeerServer:
             except SampanError as error:
                 status, body = faults.encode(error)
                 return web.Response(status=status, body=body, content_type="application/json")
-            except ConnectionError:  # the caller has gone
+            except ConnectionError:  # the caller disconnected
                 return web.Response(status=499)
             except Exception:
                 log.exception(fields("peer call failed", path=route.path))

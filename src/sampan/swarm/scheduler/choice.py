@@ -1,7 +1,7 @@
 """Chooses the best eligible node for each task, updating the ranking after each placement.
 
-    Levelled   fewest tasks of the service, then fewest tasks (nodes that failed it often last)
-    Spread     first the label value with the fewest tasks of the service, level by level
+    LeastLoadedPicker  fewest tasks of the service, then fewest tasks (often failing nodes last)
+    SpreadTree         first the label value with the fewest tasks of the service, level by level
 
 Neither strategy rescans all nodes. A node that does not fit is dropped, because the tasks in a
 batch are identical and placements only consume resources.
@@ -20,7 +20,7 @@ Rank = tuple[int, int, int, str]  # penalty, tasks of the service, tasks, id
 
 class Choice(Protocol):
     def take(self, fits: Fits) -> NodeInfo | None:
-        """Return the best node that fits; the caller must put a task there."""
+        """Return the best node that fits, or None. The caller must assign a task to it."""
         ...
 
 
@@ -48,7 +48,7 @@ class _Heap:
         heapq.heappush(self._entries, (self._rank(info, 1), info))
 
     def _rank(self, info: NodeInfo, more: int = 0) -> Rank:
-        """Return the node's sort key: failures, the service's tasks, all tasks (plus `more`)."""
+        """Return the node's sort key: failures, the service's tasks, all tasks (plus `extra`)."""
         penalty = info.compute_penalty(self._version, self._now_ns)
         own = info.by_service[self._version[0]]
         return penalty, own + more, info.active + more, info.node.id
@@ -71,11 +71,11 @@ class Levelled:
         return self._heap.take(fits)
 
     def _list_unused(self, nodes: NodeSet, known: set[str]) -> Iterator[NodeInfo]:
-        """Yield nodes outside `known`, least loaded first, adding each to `known`."""
+        """Yield nodes outside `seen`, least loaded first, adding each to `seen`."""
         for load in nodes.loads():
             for info in nodes.list_at_load(load):
                 if info.node.id not in known:
-                    known.add(info.node.id)  # it may rise to a level that is yet to come
+                    known.add(info.node.id)  # it may reappear at a higher load
                     yield info
 
 
@@ -124,7 +124,7 @@ class SpreadTree:
 def make_choice(
     nodes: NodeSet, descriptors: Sequence[str], version: Version, now_ns: int
 ) -> Choice:
-    """Build the chooser of nodes: one that spreads over the labels `descriptors`, or by load."""
+    """Return a picker that spreads over the labels in `descriptors`, or else picks by load."""
     if descriptors:
         return SpreadTree(list(nodes.all()), descriptors, version, now_ns)
     return Levelled(nodes, version, now_ns)

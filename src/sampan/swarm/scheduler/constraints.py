@@ -1,7 +1,7 @@
 """Placement constraints: `node.labels.zone == a`, and the platforms of an image.
 
-The grammar, its error texts and its comparison (without regard to case, no patterns) are
-swarmkit's. `==` is looked for before `!=`. A key that isn't known never matches.
+The grammar, its error texts and its comparison (case-insensitive, no patterns) are swarmkit's. `==`
+is searched for before `!=`. An unknown key never matches.
 """
 
 import re
@@ -80,7 +80,7 @@ def _is_met(constraint: Constraint, node: Node) -> bool:
 
 
 def _is_address_allowed(constraint: Constraint, actual: str) -> bool:
-    """Return whether the address meets the constraint's address or subnet; false for bad texts."""
+    """Return whether the address meets the constraint's address or subnet; False if malformed."""
     try:
         inside = ip_address(actual) in ip_network(constraint.value, strict=False)
     except ValueError:
@@ -89,7 +89,7 @@ def _is_address_allowed(constraint: Constraint, actual: str) -> bool:
 
 
 def has_platform(platforms: Sequence[PlatformSpec], node: Node) -> bool:
-    """Return whether the node has one of the platforms; empty lists and members match all."""
+    """Return whether the node has one of the platforms; an empty list or field matches all."""
     if not platforms:
         return True
     own = _get_go_name(node.description.architecture)

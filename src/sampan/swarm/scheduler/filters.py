@@ -21,7 +21,7 @@ from sampan.swarm.store.tables import Tables
 
 NO_SUITABLE_NODE = "no suitable node"
 
-Filter = tuple[str, Callable[[NodeInfo], object]]  # the reason for refusals, and the check
+Filter = tuple[str, Callable[[NodeInfo], object]]  # the rejection reason, and the check
 
 
 class FilterPipeline:
@@ -45,7 +45,7 @@ class FilterPipeline:
         return f"{NO_SUITABLE_NODE} ({'; '.join(reasons)})" if reasons else NO_SUITABLE_NODE
 
     def _find_reason(self, info: NodeInfo) -> str:
-        """Return the reason of the first filter that refuses the node, or ""."""
+        """Return the reason of the first filter that rejects the node, or ""."""
         return next((why for why, check in self._filters if not check(info)), "")
 
 
@@ -54,7 +54,7 @@ def _format_nodes(count: int) -> str:
 
 
 def _list_filters(task: Task, tables: Tables) -> Iterator[Filter]:
-    """Yield a filter for each thing that the task asks for. `{}` stands for the refused nodes."""
+    """Yield a filter for each requirement of the task. `{}` stands for the rejected node count."""
     rules = get_placement(task.spec)
     container = task.spec.ContainerSpec
     networks = [
@@ -70,7 +70,7 @@ def _list_filters(task: Task, tables: Tables) -> Iterator[Filter]:
     if any(map(is_encrypted, networks)):
         why = "no WireGuard for encrypted networks on {}"
         yield why, lambda info: info.node.description.encryption_key
-    with suppress(InvalidArgument):  # the API refuses such constraints
+    with suppress(InvalidArgument):  # the API rejects malformed constraints
         if parsed := constraints.parse(rules.Constraints or ()):
             why = "scheduling constraints not satisfied on {}"
             yield why, lambda info: constraints.are_all_met(parsed, info.node)
@@ -85,10 +85,10 @@ def _list_filters(task: Task, tables: Tables) -> Iterator[Filter]:
             lambda info: info.ports.keys().isdisjoint(ports),
         )
     if limit := rules.MaxReplicas:
-        why = "max replicas per node limit exceed"  # so in swarmkit, without a count
+        why = "max replicas per node limit exceed"  # swarmkit's text, without a count
         yield why, lambda info: info.by_service[task.service_id] < limit
     if container and any(mount.Type == "cluster" for mount in container.Mounts or ()):
-        yield "cannot fulfill requested CSI volume mounts on {}", lambda _: False  # none has any
+        yield "cannot fulfill requested CSI volume mounts on {}", lambda _: False  # unsupported
 
 
 def _has_plugins(info: NodeInfo, wanted: Iterable[NodePlugin]) -> bool:

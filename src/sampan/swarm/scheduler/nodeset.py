@@ -1,11 +1,11 @@
 """The scheduler's view of the nodes: free resources and task counts.
 
-    by load      number of active tasks -> nodes      ordered levels, for services new to a node
-    by service   service -> node -> its active tasks  the others
-    failures     node, service and spec version -> moments of the last five minutes
+    by load      number of active tasks -> nodes      for nodes that don't have the service yet
+    by service   service -> node -> its active tasks  for the remaining nodes
+    failures     node, service and spec version -> failure times in the last five minutes
 
 The indexes are updated incrementally, so a placement's cost does not depend on the cluster size. A
-task counts from assignment until it ends, and is active only while it is wanted.
+task counts from assignment until it terminates, and is active only while it is desired.
 """
 
 from collections import Counter
@@ -27,7 +27,7 @@ Key = TypeVar("Key")
 
 
 def list_fixed_host_ports(task: Task) -> list[HostPort]:
-    """Return the task's host-mode ports that ask for a certain number."""
+    """Return the task's host-mode ports that request a fixed published port."""
     return [
         (get_protocol(port), port.PublishedPort)
         for port in (task.endpoint.ports if task.endpoint else ())
@@ -56,7 +56,7 @@ class NodeInfo:
         self.failures: dict[Version, list[int]] = {}
 
     def refresh(self, node: Node) -> None:
-        """Take the node's new version, keeping its tasks."""
+        """Update the node object and its free resources, keeping its tasks."""
         if node.description.resources != self.node.description.resources:
             self.free = Amounts.of(node.description.resources)
             for task in self.tasks.values():
@@ -64,7 +64,7 @@ class NodeInfo:
         self.node = node
 
     def put(self, task: Task) -> None:
-        """Add or replace the task, and count its resources and ports as taken."""
+        """Add or replace the task, and count its resources and ports as used."""
         self.drop(task.id)
         self.tasks[task.id] = task
         self.pieces.update(list_pieces(task.generic_resources))
@@ -88,7 +88,7 @@ class NodeInfo:
         self.failures[version] = [*recent, moment_ns]
 
     def compute_penalty(self, version: Version, now_ns: int) -> int:
-        """Return the number of the version's recent failures here if they are many, else 0."""
+        """Return the number of the version's recent failures here; 0 below the threshold."""
         count = len(self._list_recent(version, now_ns))
         return count if count >= MANY_FAILURES else 0
 
@@ -169,7 +169,7 @@ class NodeSet:
         return list(self._levels.get(load, {}).values())
 
     def _relist(self, info: NodeInfo, before: int, service_id: str) -> None:
-        """Update the node's place in the indexes by load (it was `before`) and by service."""
+        """Update the node's entries in the indexes by load and by service."""
         node_id = info.node.id
         if info.active != before:
             self._unlist(self._levels, before, node_id)

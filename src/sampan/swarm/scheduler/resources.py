@@ -1,7 +1,7 @@
 """CPU, memory and generic resources: what nodes have, and what tasks reserve.
 
-Generic resources are counted by kind. A node may have them as a number (`ssd=3`) or as named
-pieces (`gpu=a`, `gpu=b`); tasks always ask for a number, and are told which pieces they got.
+Generic resources are counted by kind. A node may have them as a number (`ssd=3`) or as named units
+(`gpu=a`, `gpu=b`). Tasks always request a number, and are assigned specific units.
 """
 
 from collections.abc import Iterable, Mapping
@@ -41,7 +41,7 @@ class Amounts(Struct):
         return cls.of(asked.Reservations if asked else None)
 
     def covers(self, wanted: Self) -> bool:
-        """Return whether there is enough of each resource that `wanted` asks for."""
+        """Return whether there is enough of each resource in `requested`."""
         return (
             (not wanted.nano_cpus or wanted.nano_cpus <= self.nano_cpus)
             and (not wanted.memory_bytes or wanted.memory_bytes <= self.memory_bytes)
@@ -49,7 +49,7 @@ class Amounts(Struct):
         )
 
     def take(self, wanted: Self, times: int = 1) -> None:
-        """Subtract the wanted resources; with `times` -1, give them back."""
+        """Subtract the requested resources in place; with `times` -1, add them back."""
         self.nano_cpus -= times * wanted.nano_cpus
         self.memory_bytes -= times * wanted.memory_bytes
         for kind, count in wanted.kinds.items():
@@ -65,7 +65,7 @@ def list_pieces(resources: Iterable[GenericResource] | None) -> list[Piece]:
 def assign_resources(
     wanted: Mapping[str, int], has: Iterable[Piece], taken: Iterable[Piece]
 ) -> tuple[GenericResource, ...]:
-    """Choose a task's generic resources among those not `taken`; there must be enough."""
+    """Choose a task's generic resources among those not `in_use`; there must be enough."""
     pieces = list(has)
     gone = set(taken)
     given: list[GenericResource] = []

@@ -2,7 +2,7 @@
 
 Tasks of one service and spec version are placed together, each on the best node at that point.
 Preassigned tasks (global services, network attachments) are only confirmed. An unschedulable task
-remains pending with the reason, and is retried when a node changes or a task ends.
+remains pending with the reason, and is retried when a node changes or a task terminates.
 
 Resources are reserved during planning, and released if the write fails.
 """
@@ -29,7 +29,7 @@ ASSIGNED = "scheduler assigned task to node"
 CONFIRMED = "scheduler confirmed task can run on preassigned node"
 RETRY_NS = 200_000_000
 
-Key = tuple[str, int, str]  # service, spec version; task, if its node is given
+Key = tuple[str, int, str]  # service id, spec version, task id if it is preassigned
 
 
 class Scheduler(Reconciler[Key]):
@@ -80,7 +80,7 @@ class Scheduler(Reconciler[Key]):
             if isinstance(change.item, Task) and is_on_node(change.item):
                 self._nodes.drop_task(change.item)
 
-    # --- what happens ------------------------------------------------------------------------
+    # --- events ------------------------------------------------------------------------------
 
     def _note_node(self, event: StoreEvent, node: Node) -> Iterable[Key]:
         """Update the node in the view; return all waiting keys if placement may have changed."""
@@ -105,11 +105,11 @@ class Scheduler(Reconciler[Key]):
         return ()
 
     def _note_end(self, task: Task) -> None:
-        """Note a failed task against its node, and retry the waiting tasks soon."""
+        """Record a failure against the task's node if it failed, and retry waiting tasks soon."""
         now_ns = self.clock.monotonic_ns()
         if task.status.state in {TaskState.FAILED, TaskState.REJECTED}:
             self._nodes.note_failure(task, now_ns)
-        for key in self._waiting:  # resources may be free now; retry at most every RETRY_NS
+        for key in self._waiting:  # resources may be free now; retries are rate-limited
             self.ask_in(key, self._tried_ns.get(key, 0) + RETRY_NS - now_ns)
 
     def _wait_for_node(self, task: Task) -> Key:
@@ -130,7 +130,10 @@ class Scheduler(Reconciler[Key]):
     # --- decisions ---------------------------------------------------------------------------
 
     def _place(self, tasks: Sequence[Task]) -> Iterator[Group]:
-        """Plan a node or a waiting reason for each task, preferring the node of its volumes."""
+        """Plan a node or a pending reason for each task, preferring the node of its volumes.
+
+        Reserves the resources on the chosen nodes.
+        """
         first = tasks[0]
         version: Version = (first.service_id, first.spec_version)
         pipeline = FilterPipeline(first, self.tables)
@@ -145,7 +148,7 @@ class Scheduler(Reconciler[Key]):
                 continue
             info = self._nodes.find(home.node_id) if home else None
             if info is None or not pipeline.fits(info):
-                is_bound = home is not None and bool(home.mark)  # to the node with a copy
+                is_bound = home is not None and bool(home.mark)  # pinned to the copy's node
                 info = None if why or is_bound else choice.take(pipeline.fits)
             if info is not None:
                 yield [Update(self._put(task, info, ASSIGNED))]
@@ -155,7 +158,10 @@ class Scheduler(Reconciler[Key]):
         self.checks += pipeline.checks
 
     def _find_home(self, task: Task) -> VolumeLocation | None:
-        """Return where the task should stay with its moving volumes, or why it can't start."""
+        """Return the node of the task's moving volumes, or why they are unavailable.
+
+        Returns None if no node has them yet, or if the task is being moved on purpose.
+        """
         for name, mode in map_moving_volumes(task).items():
             location = locate_volume(self.tables, task, name, mode)
             if location.why or location.node_id:
@@ -172,7 +178,7 @@ class Scheduler(Reconciler[Key]):
         return [self._plan_waiting(task, pipeline.explain(infos))]
 
     def _put(self, task: Task, info: NodeInfo, message: str) -> Task:
-        """Return the task as assigned to the node, and count it there."""
+        """Return the task as assigned to the node, and reserve its resources there."""
         wanted = Amounts.of_task(task).kinds
         has = list_pieces(info.node.description.resources.GenericResources)
         assigned = replace(
@@ -184,7 +190,7 @@ class Scheduler(Reconciler[Key]):
         return assigned
 
     def _plan_waiting(self, task: Task, why: str) -> Group:
-        """Plan to record `why` the task has no node, unless its status says so already."""
+        """Plan to record why the task has no node, unless its status already has that reason."""
         if task.status.err == why:
             return []
         status = replace(task.status, timestamp_ns=self.clock.now_ns(), err=why)

@@ -1,7 +1,7 @@
-"""The checks of a transaction against a replica, and the stamp of the objects that it writes.
+"""Validates a transaction against a replica, and sets the version and times of written objects.
 
-An object may be in a transaction once. Names are judged against the state before: a name that a
-transaction frees isn't free for another object of the same transaction.
+An object may appear only once in a transaction. Names are checked against the state before the
+transaction, so a name that it releases cannot be used by another object in the same transaction.
 """
 
 from collections.abc import Sequence

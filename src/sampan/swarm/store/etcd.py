@@ -2,7 +2,7 @@
 
     /sampan/v1/<kind>/<id>          the object, encrypted (encryption.py)
     /sampan/v1/name/<kind>/<name>   the id that holds the name
-    /sampan/v1/lane/<writer>/<n>    see lanes
+    /sampan/v1/lane/<writer>/<n>    an idempotency key
 
 A transaction compares the revision of each object that it changes and each name that it claims, so
 only one of two conflicting writes succeeds. Reads use the replica; call `refresh` first to see
@@ -45,14 +45,14 @@ from sampan.swarm.store.replica import PREFIX, Replica, make_key
 from sampan.swarm.store.tables import Tables
 from sampan.swarm.store.watch import Watchers
 
-MAX_CHANGES = 1000  # three operations each, beside the lane's, within --max-txn-ops 4096
+MAX_CHANGES = 1000  # three operations each, plus the idempotency key's, in --max-txn-ops 4096
 DEFAULT_MAX_TXN_OPS = 128  # etcd's default
 NOTHING = "none"  # a key that never exists
-CATCH_UP_S = 2.0  # how long a refused writer waits for its replica to see why
+CATCH_UP_S = 2.0  # maximum wait for the replica to see other managers' writes
 
 
 class WriteRefused(Internal):
-    """Too large, or etcd's quota is used up."""
+    """etcd rejected a write because it is too large or the quota is exhausted."""
 
     def __init__(self, why: str) -> None:
         super().__init__(f"the swarm's store refused a change: {why}")
@@ -61,7 +61,8 @@ class WriteRefused(Internal):
 class EtcdStore:
     """The etcd-backed store; use it within `opened`.
 
-    `own_member` is false for an external etcd. `trouble` returns why the local etcd is not running.
+    `is_local_member` is false for an external etcd. `describe_outage` returns why the local etcd is
+    not running.
     """
 
     def __init__(
@@ -209,7 +210,7 @@ class EtcdStore:
 
 
 def _explain_refusal(changes: Sequence[Change], answers: Sequence[Answer]) -> Exception:
-    """Return the error for a refused transaction; `answers` alternate object and name."""
+    """Return the error for a failed transaction; `responses` alternate object and name."""
     for change, there, name in zip(changes, answers[::2], answers[1::2], strict=True):
         item = change.item
         stored_revision = _read_revision(there)
@@ -226,7 +227,7 @@ def _explain_refusal(changes: Sequence[Change], answers: Sequence[Answer]) -> Ex
 
 
 def _read_revision(read: Answer) -> int:
-    """Return the latest modification revision among the keys of an etcd range answer, or 0."""
+    """Return the latest modification revision among the keys of an etcd range response, or 0."""
     return max((int(value["mod_revision"]) for value in read.get("kvs", [])), default=0)
 
 

@@ -1,8 +1,9 @@
 """Finds the revision at which a replica has every confirmed write.
 
-Each transaction writes a lane key (idempotency_keys.py), so a quorum read of the lanes covers all
-earlier writes. Callers that arrived before a request was sent share its result. Without a quorum,
-nothing newer can be confirmed: the replica is used as is, and requests stop for `SILENCE_S`.
+Each transaction writes an idempotency key (idempotency_keys.py), so a quorum read of those keys
+covers all earlier writes. Callers that arrived before a request was sent share its result. Without
+a quorum, nothing newer can be confirmed: the replica is used as is, and requests stop for
+`SILENCE_S`.
 """
 
 import asyncio
@@ -25,7 +26,7 @@ class Freshness:
         self._lock = asyncio.Lock()
         self._asked = 0  # number of requests sent
         self._answered = 0  # the last completed request; a caller may be cancelled
-        self._revision = 0  # the last answer
+        self._revision = 0  # the last result
         self._silent_until = 0.0
 
     async def revision(self) -> int:
@@ -40,7 +41,7 @@ class Freshness:
             return self._revision
 
     async def _ask(self) -> int:
-        """Return the revision of any manager's latest write, or 0 if etcd doesn't answer."""
+        """Return the revision of any manager's latest write; 0 on failure and during backoff."""
         loop = asyncio.get_running_loop()
         if loop.time() < self._silent_until:
             return 0

@@ -1,14 +1,14 @@
-"""Idempotency keys (lanes) that make transactions safe to resend after a lost response.
+"""Idempotency keys that make transactions safe to resend after a lost response.
 
-A lane is a per-writer key that holds the id of its last transaction. Every transaction compares the
-lane's revision and writes its own id there. A duplicate finds the lane changed, reads its own id,
-and knows that the first attempt succeeded. A delayed, abandoned attempt cannot take effect after a
-later transaction on the same lane.
+An idempotency key belongs to one writer and holds the id of its last transaction. Every transaction
+compares the key's revision and writes its own id there. A duplicate finds the key changed, reads
+its own id, and knows that the first attempt succeeded. A delayed, abandoned attempt cannot take
+effect after a later transaction on the same key.
 
-    txn: if lane is as I left it, and <the caller's comparisons> then lane := n, <changes>
-         else read lane
+    txn: if the key is unchanged, and <the caller's comparisons> then key := id, <changes>
+         else read the key
 
-Several lanes allow a writer to have several transactions in flight.
+Several keys allow a writer to have several transactions in flight. In etcd they are under `lane/`.
 """
 
 import asyncio
@@ -22,7 +22,7 @@ from sampan.swarm.etcd.client import Answer, EtcdClient, EtcdSilent, decode_base
 from sampan.swarm.store.replica import PREFIX
 
 LANES = 16
-PATIENCE_S = 4.0  # then there's no quorum
+PATIENCE_S = 4.0  # after this, quorum is considered lost
 FIRST_ATTEMPT_S = 0.6
 LONGEST_ATTEMPT_S = 2.0
 PAUSE_S = 0.05
@@ -56,7 +56,7 @@ class _Lane(Struct):
 
 
 class Lanes:
-    """The lanes of one writer; only one process at a time may use the name `writer`."""
+    """The keys of one writer; only one process at a time may use the name `writer`."""
 
     def __init__(self, client: EtcdClient, writer: str, prefix: str = PREFIX) -> None:
         self._client = client
@@ -89,7 +89,7 @@ class Lanes:
                 await asyncio.sleep(PAUSE_S)
 
     async def commit_removals(self, transaction: Transaction) -> Done | Lost:
-        """Send removals once, without a lane, because a full etcd accepts only deletes.
+        """Send removals once, without an idempotency key: a full etcd accepts only deletes.
 
         Raises EtcdSilent or EtcdRefused.
         """
@@ -99,7 +99,7 @@ class Lanes:
 
     @asynccontextmanager
     async def _take(self) -> AsyncIterator[_Lane]:
-        """Borrow a free lane for one write; after a failure its revision counts as unknown."""
+        """Borrow a free key for one write; after a failure its revision counts as unknown."""
         lane = await self._free.get()
         try:
             yield lane
@@ -112,7 +112,7 @@ class Lanes:
     async def _attempt(
         self, lane: _Lane, number: str, transaction: Transaction, limit_s: float
     ) -> Done | Lost | None:
-        """Send the transaction once. Return None if the lane changed and it must be resent."""
+        """Send the transaction once. Return None if the key changed and it must be resent."""
         if lane.revision is None:
             read = await self._client.call("/v3/kv/range", _make_key(lane), timeout_s=limit_s)
             lane.revision = _read_lane(read)[0]
@@ -123,6 +123,7 @@ class Lanes:
             lane.revision = int(answer["header"]["revision"])
             return Done(lane.revision)
         revision, holder = _read_lane(answer["responses"][0]["response_range"])
+        # An earlier attempt succeeded, but its response was lost.
         if holder == number:
             lane.revision = revision
             return Done(revision)
@@ -137,14 +138,14 @@ def _make_key(lane: _Lane) -> Answer:
 
 
 def _read_lane(read: Answer) -> tuple[int, str]:
-    """Return a lane's revision and last transaction number from etcd's answer, or (0, "")."""
+    """Return a key's revision and last transaction id from etcd's response, or (0, "")."""
     for value in read.get("kvs", []):
         return int(value["mod_revision"]), decode_base64(value["value"]).decode()
     return 0, ""
 
 
 def _make_request(lane: _Lane, number: str, transaction: Transaction) -> Answer:
-    """Wrap the transaction so that it only runs on an unchanged lane, marked with `number`."""
+    """Wrap the transaction so that it runs only if the key is unchanged, and writes `txn_id`."""
     unchanged = {**_make_key(lane), "target": "MOD", "mod_revision": str(lane.revision)}
     mark = {"request_put": {**_make_key(lane), "value": encode_base64(number)}}
     return {

@@ -29,7 +29,7 @@ class OutOfDate(SampanError):
 
 
 class NoQuorum(Unavailable):
-    """A write can't be made durable. `trouble` says why the own etcd member doesn't run."""
+    """A write can't be made durable. `reason` says why the local etcd is not running."""
 
     def __init__(self, trouble: str = "") -> None:
         super().__init__(
@@ -85,7 +85,7 @@ class StoreEvent(Struct, frozen=True):
 
 
 class StoreCommit(Struct, frozen=True):
-    """One transaction, maybe another manager's. The tables had it when it was handed out."""
+    """One transaction, possibly another manager's. The tables have it when it is delivered."""
 
     revision: int
     events: tuple[StoreEvent, ...]

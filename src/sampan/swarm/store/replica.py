@@ -6,8 +6,8 @@
              watch again from the next revision, or load again and show the difference as one Commit
 
 The load reads from the local member without a quorum, so it is consistent but may be stale. With an
-external etcd (`own_member` is false), it is a quorum read, because another endpoint may be behind
-the replica. Values that cannot be decrypted are logged and skipped.
+external etcd (`is_local_member` is false), it is a quorum read, because another endpoint may be
+behind the replica. Values that cannot be decrypted are logged and skipped.
 """
 
 import asyncio
@@ -155,6 +155,7 @@ class Replica:
                 )
 
     def _apply_event(self, event: Answer) -> list[StoreEvent]:
+        """Apply one etcd event to the tables; return its store event, or [] for other keys."""
         value = event["kv"]
         if event.get("type") == "DELETE":
             kind, identifier = self._split_key(decode_base64(value["key"]).decode())
@@ -174,7 +175,7 @@ class Replica:
         key = decode_base64(value["key"]).decode()
         kind, _ = self._split_key(key)
         if kind not in _KINDS:
-            return None  # names and lanes
+            return None  # name keys and idempotency keys
         try:
             stored = decode_base64(value["value"])
             item = self._sealer.open(key, kind, stored, int(value["mod_revision"]))

@@ -1,7 +1,7 @@
 """All objects of a swarm in memory, with the lookups that its parts need.
 
-Indexes: by kind and id, by kind and unique name, tasks by service, by node and by place (slot).
-Each lookup costs what it returns, not what there is.
+Indexes: by kind and id, by kind and unique name, tasks by service, by node and by slot. An indexed
+lookup's cost depends only on the size of its result.
 """
 
 from collections.abc import Iterator, Mapping
@@ -57,7 +57,7 @@ class Tables:
         return list(self._by_node.get(node_id, _NOTHING).values())
 
     def tasks_at(self, place: Place) -> list[Task]:
-        """Return the tasks of one place: a service's slot, or its node for a global service."""
+        """Return the tasks of a service's slot, or of its node for a global service."""
         return list(self._by_place.get(place, _NOTHING).values())
 
     def everything(self) -> Iterator[Object]:
@@ -78,7 +78,7 @@ class Tables:
         return old
 
     def drop(self, kind: str, identifier: str) -> Object | None:
-        """Remove an object, and return it if it was there."""
+        """Remove an object, and return it, or None if it did not exist."""
         old = self._by_id[kind].pop(identifier, None)
         if old is None:
             return None
@@ -93,7 +93,7 @@ class Tables:
 
 
 def get_place(task: Task) -> Place:
-    """Return the task's service and slot, or node; its successors take the same place."""
+    """Return the task's service and slot, or node; its successors have the same key."""
     return task.service_id, task.slot, "" if task.slot else task.node_id
 
 

@@ -32,7 +32,7 @@ class Watchers:
             watcher.queue.put_nowait(commit)
 
     def close(self) -> None:
-        """End all iterations."""
+        """Stop each watcher's iteration after its queued commits."""
         for watcher in self._watchers:
             watcher.queue.put_nowait(None)
 

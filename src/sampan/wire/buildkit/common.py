@@ -1,7 +1,7 @@
 """Messages that several services share: google.protobuf and google.rpc, pb of BuildKit's solver.
 
 Field numbers are those of google/protobuf/timestamp.proto, google/rpc/status.proto and BuildKit's
-solver/pb/ops.proto and api/types/worker.proto. Members that nobody here reads aren't declared.
+solver/pb/ops.proto and api/types/worker.proto. Fields that Sampan does not read are not declared.
 """
 
 from enum import IntEnum
@@ -39,7 +39,7 @@ class Code(IntEnum):
 
 
 class Empty(Message):
-    """Any message without fields that matter."""
+    """Stands for any message whose fields are ignored."""
 
 
 class Timestamp(Message):
@@ -139,7 +139,7 @@ class Locations(Message):
 
 
 class Sources(Message):
-    """The texts from which a definition was made, and the lines of each op by its digest."""
+    """The source files of a definition, and the lines of each op by its digest."""
 
     locations: dict[str, Locations] = message_map(1, Locations)
     infos: list[SourceInfo] = messages(2, SourceInfo)

@@ -35,7 +35,7 @@ class ContentInfoResponse(Message):
 
 
 class ReadContentRequest(Message):
-    """`size` 0: to the end."""
+    """A read request; `size` 0 reads to the end."""
 
     digest: str = text(1)
     offset: int = integer(2)

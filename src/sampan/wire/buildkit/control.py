@@ -54,7 +54,7 @@ class SolveRequest(Message):
     Cache: CacheOptions | None = message(8, CacheOptions)
     Entitlements: list[str] = texts(9)
     FrontendInputs: dict[str, Definition] = message_map(10, Definition)
-    Internal: bool = boolean(11)  # not for the history
+    Internal: bool = boolean(11)  # not recorded in the history
     SourcePolicy: bytes = data(12)  # older rule-based policy; rejected
     Exporters: list[Exporter] = messages(13, Exporter)
     SourcePolicySession: str = text(15)  # the session that evaluates the source policy

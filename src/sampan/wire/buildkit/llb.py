@@ -1,7 +1,7 @@
-"""LLB, the instructions that BuildKit's frontends make: one message for each operation.
+"""LLB, the instructions that BuildKit's frontends generate: one message for each operation.
 
-Field numbers are those of BuildKit's solver/pb/ops.proto. An operation is named by the digest of its
-bytes. What a definition around them looks like is common.Definition.
+Field numbers are those of BuildKit's solver/pb/ops.proto. An operation is identified by the digest
+of its bytes. common.Definition is the message that contains the operations.
 """
 
 from enum import IntEnum
@@ -71,7 +71,7 @@ class CacheMountOptions(Message):
 
 
 class SecretMountOptions(Message):
-    """The options of a secret's or an agent's mount."""
+    """The options of a secret mount or an SSH agent mount."""
 
     ID: str = text(1)
     uid: int = integer(2)
@@ -93,7 +93,7 @@ class ExecMount(Message):
     cache: CacheMountOptions | None = message(20, CacheMountOptions)
     secret: SecretMountOptions | None = message(21, SecretMountOptions)
     ssh: SecretMountOptions | None = message(22, SecretMountOptions)
-    resultID: str = text(23)  # in place of `input`, for containers of clients
+    resultID: str = text(23)  # replaces `input` in gateway containers
 
 
 class SecretEnv(Message):
@@ -103,7 +103,7 @@ class SecretEnv(Message):
 
 
 class ExecOp(Message):
-    """`network` is 1 for the host's, 2 for none; `security` 1 is privileged."""
+    """`network` is 1 for host, 2 for none; `security` 1 is privileged."""
 
     meta: ExecMeta | None = message(1, ExecMeta)
     mounts: list[ExecMount] = messages(2, ExecMount)
@@ -148,7 +148,7 @@ class CopyAction(Message):
 
 
 class FileMaking(Message):
-    """`timestamp` is in nanoseconds, here and elsewhere; -1 or 0: none."""
+    """Creates a file. In all actions, `timestamp` is in nanoseconds; -1 or 0 means unset."""
 
     path: str = text(1)
     mode: int = integer(2)
@@ -210,7 +210,7 @@ class MergeOp(Message):
 
 
 class DiffInput(Message):
-    """-1 for the empty state."""
+    """One side of a diff; `input` is -1 for scratch."""
 
     input: int = integer(1)
 

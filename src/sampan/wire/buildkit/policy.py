@@ -69,7 +69,7 @@ class HttpWish(Message):
 
 
 class MetaWish(Message):
-    """ResolveSourceMetaRequest: what the policy has to know of the source before it decides."""
+    """ResolveSourceMetaRequest: the source metadata that the policy needs to decide."""
 
     Source: SourceOp | None = message(1, SourceOp)
     Git: GitWish | None = message(5, GitWish)

@@ -1,7 +1,7 @@
-"""LLBBridge's containers: clients that debug a build, and frontends, run programs in results.
+"""LLBBridge's containers: debuggers and frontends run processes in build results.
 
-    NewContainer(id, mounts)      then, as messages of one ExecProcess call for all its programs:
-    -> Init                       a program begins
+    NewContainer(id, mounts)      then, as messages of one ExecProcess call for all its processes:
+    -> Init                       starts a process
     -> File, Resize, Signal       its standard input, its terminal's size, signals
     <- Started, File, Exit, Done  in this order; File messages carry the output
 
@@ -24,7 +24,7 @@ UNKNOWN_EXIT = 255  # the process failed to start, or its exit was not observed
 
 
 class NewContainerRequest(Message):
-    """`Network` is 1 for the host's, 2 for none."""
+    """`Network` is 1 for host, 2 for none."""
 
     ContainerID: str = text(1)
     Mounts: list[ExecMount] = messages(2, ExecMount)
@@ -39,7 +39,7 @@ class ReleaseContainerRequest(Message):
 
 
 class InitMessage(Message):
-    """`Fds` are those that the client has open: packed numbers (protobuf.unpack_integers)."""
+    """`Fds` are the client's open descriptors, as packed integers (protobuf.unpack_integers)."""
 
     ContainerID: str = text(1)
     Meta: ExecMeta | None = message(2, ExecMeta)

@@ -5,10 +5,10 @@
         inputs: list[str] = texts(2)
         started: Timestamp | None = message(5, Timestamp)
 
-The declaration is all there is: `encode` and `decode` compile it at first use. Semantics are those
-of proto3: defaults aren't written, the last of several values wins, unknown fields are passed over.
-Numbers are int64 (negative ones take ten bytes), which also reads int32, uint32, bool and enums.
-Pure.
+There is no generated code: `encode` and `decode` compile the declaration at first use. Semantics
+are those of proto3: defaults aren't written, the last of several values wins, and unknown fields
+are skipped. Numbers are int64 (negative ones take ten bytes), which also reads int32, uint32, bool
+and enums. Pure.
 """
 
 from collections.abc import Callable
@@ -33,7 +33,7 @@ class BadMessage(InvalidArgument):
 
 
 class Message(Struct, metaclass=NoteCollector):
-    """Base of declared messages, whose fields are made below."""
+    """The base class of messages. Declare fields with `text`, `integer` and the like."""
 
 
 M = TypeVar("M", bound=Message)
@@ -46,7 +46,7 @@ class _Kind(Enum):
     BOOLEAN = auto()
     MESSAGE = auto()
 
-    __hash__ = object.__hash__  # Enum's own is written in Python
+    __hash__ = object.__hash__  # faster than Enum's, which is written in Python
 
 
 _NUMBERS = frozenset({_Kind.INTEGER, _Kind.BOOLEAN})
@@ -60,7 +60,7 @@ class _Shape(Struct, frozen=True):
     mapped: bool = False  # map<string, kind>
 
 
-# Any: a field's default stands where its value's type is declared.
+# These return Any because the result is assigned as the default of a field of another type.
 def _declare_scalar(shape: _Shape, default: Any) -> Any:
     return NotedDefault(default, shape)
 
@@ -90,7 +90,7 @@ def boolean(number: int) -> Any:
 
 
 def message(number: int, of: type[Message]) -> Any:
-    """Declare a field that holds a message of the type `of`, with this protobuf field number."""
+    """Declare a field that holds a `message_type`, with this protobuf field number."""
     return _declare_scalar(_Shape(number, _Kind.MESSAGE, of), None)
 
 
@@ -105,7 +105,7 @@ def datas(number: int) -> Any:
 
 
 def messages(number: int, of: type[Message]) -> Any:
-    """Declare a repeated field of messages of the type `of`, with this protobuf field number."""
+    """Declare a repeated field of `message_type`, with this protobuf field number."""
     return _declare_collection(_Shape(number, _Kind.MESSAGE, of, repeated=True), list)
 
 
@@ -120,7 +120,7 @@ def data_map(number: int) -> Any:
 
 
 def message_map(number: int, of: type[Message]) -> Any:
-    """Declare a map from strings to messages `of` a type, with this protobuf field number."""
+    """Declare a map from strings to `message_type`, with this protobuf field number."""
     return _declare_collection(_Shape(number, _Kind.MESSAGE, of, mapped=True), dict)
 
 
@@ -128,7 +128,7 @@ _TABLES: dict[type[Message], dict[int, tuple[str, _Shape]]] = {}
 
 
 def _get_table(kind: type[Message]) -> dict[int, tuple[str, _Shape]]:
-    """Return the message type's field names and shapes by protobuf field number, cached."""
+    """Return the message type's field names and specs by protobuf field number, cached."""
     table = _TABLES.get(kind)
     if table is None:
         shapes = kind.field_notes.items()
@@ -187,7 +187,7 @@ def decode(kind: type[M], source: bytes | memoryview) -> M:
 
 
 def unpack_integers(source: bytes) -> list[int]:
-    """Decode a packed list of numbers, from a field that is declared as `data`."""
+    """Decode a packed list of numbers, from a `data` field. Raises BadMessage."""
     integers = []
     view = memoryview(source)
     position = 0

@@ -1,7 +1,7 @@
 """The services of a client's session: files, credentials, secrets, agents.
 
 Field numbers are those of fsutil's types/{wire,stat}.proto and of BuildKit's session/*.proto. The
-headers belong to calls whose messages have no place for what they say.
+headers carry parameters for which a call's messages have no field.
 """
 
 from enum import IntEnum

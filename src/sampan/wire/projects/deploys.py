@@ -117,12 +117,12 @@ class DeployTarget(Wire, frozen=True, kw_only=True):
 
 class ChangeDriver(StrEnum):
     ENGINE = "engine"
-    CLIENT = "client"  # the client takes the steps while it keeps the request open
-    NONE = "none"  # the client has taken the steps already, and has replaced no container
+    CLIENT = "client"  # the client performs the steps while it keeps the request open
+    NONE = "none"  # the client has already performed the steps, and replaced no container
 
 
 class DeployRequest(Wire, frozen=True, kw_only=True):
-    """`Last` and `Seen` are the last change and the containers on which the client's plan rests.
+    """`Last` and `Seen` are the last change and the containers that the client's plan assumes.
 
     The client chooses `Id`. `Error` is the result of a change whose driver is `none`.
     """

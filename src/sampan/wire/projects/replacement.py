@@ -20,7 +20,7 @@ class InjectedFile(Wire, frozen=True, kw_only=True):
 
 
 class ReplaceRequest(Wire, frozen=True, kw_only=True):
-    """`Pauses` are the stages at which the engine waits for the client.
+    """A request to replace a container. At the stages in `Pauses`, the engine waits for the client.
 
     `IsPrepared` says that a `pre_start` hook has run, and may have changed the data.
     """
@@ -38,8 +38,9 @@ class ReplaceRequest(Wire, frozen=True, kw_only=True):
 class ChangeRequest(Wire, frozen=True, kw_only=True):
     """A command, and the ids of the containers that it is about to replace.
 
-    The data of those in `Snapshot` are saved first. `Error` ends a change that has failed.
-    Only released clients send this; current clients send a target (wire/projects/deploys.py).
+    The data of the containers in `Snapshot` is snapshotted first. `Error` ends a change that has
+    failed. Only released clients send this; current clients send a target
+    (wire/projects/deploys.py).
     """
 
     Command: str = ""
@@ -57,9 +58,9 @@ class ReplacedContainer(Wire, frozen=True, kw_only=True):
     Config: CreateRequest
     Files: list[InjectedFile] = []
     Binds: dict[str, str] = {}  # the host's paths, by target
-    MountedFiles: list[str] = []  # those of the paths that are known to have been files
+    MountedFiles: list[str] = []  # the bind sources that are known to have been files
     Volumes: dict[str, str] = {}  # the names of its volumes, by mount point
-    Differences: str = ""  # from the container that replaced it
+    Differences: str = ""  # compared with the container that replaced it
 
 
 class DataResult(StrEnum):
@@ -68,7 +69,7 @@ class DataResult(StrEnum):
     SET_BACK = "set-back"
     CHANGED = "changed"  # the data differs from its snapshot
     UNKNOWN = "unknown"  # there is no snapshot, and the data may have changed
-    OF_DEPENDENCY = "dependency"  # another service's, which the new version could reach
+    OF_DEPENDENCY = "dependency"  # another service's data, which the new version could reach
 
 
 class DataOutcome(Wire, frozen=True, kw_only=True):
@@ -98,7 +99,7 @@ class FailedUpdate(Wire, frozen=True, kw_only=True):
     LeftTraces: bool = True
     Data: list[DataOutcome] = []
     IsProblem: bool = False
-    IsInterrupted: bool = False  # the daemon stopped, so the new version has not been judged
+    IsInterrupted: bool = False  # the daemon stopped, so the new version has not been evaluated
 
 
 class PlaceForecast(Wire, frozen=True, kw_only=True):
@@ -115,7 +116,7 @@ class PlaceForecast(Wire, frozen=True, kw_only=True):
 
 
 class UpdateForecast(Wire, frozen=True, kw_only=True):
-    """`Pause` says why the old container would be stopped first; "" for a rolling update."""
+    """A preview of an update. `Pause` is why it would be stop-first; "" for a rolling update."""
 
     Pause: str
     Places: list[PlaceForecast]
@@ -180,8 +181,8 @@ class ProjectChange(Wire, frozen=True, kw_only=True):
     Removed: list[ReplacedContainer] = []
     Jobs: list[JobVersion] = []  # the previous versions of the jobs that changed
     JobImages: dict[str, str] = {}  # the image ID of each job afterwards
-    Versions: dict[str, str] = {}  # of the services that were to get new containers
-    Repository: str = ""  # of an automatic update
+    Versions: dict[str, str] = {}  # for the services that were due to get new containers
+    Repository: str = ""  # the image repository of an automatic update
     Rollback: RollbackRecord | None = None
     HasMigrated: bool = False  # a migration service or a `pre_start` hook has begun
     OneWay: str = ""  # why the change can't be rolled back automatically
@@ -192,22 +193,22 @@ class ProjectChange(Wire, frozen=True, kw_only=True):
 
 
 class DataRollbackRequest(Wire, frozen=True, kw_only=True):
-    """The number of a change for each container's id; those to be `Replaced` stay stopped."""
+    """`Changes` maps container ids to change numbers. Containers in `Replaced` remain stopped."""
 
     Changes: dict[str, int]
     Replaced: list[str] = []
     DryRun: bool = False
-    Leaving: list[str] = []  # containers that are about to be removed; they stay stopped too
+    Leaving: list[str] = []  # containers that are about to be removed; they also remain stopped
     IsExact: bool = False  # require that exact change to have a snapshot of all the data
 
 
 class DataRollbackResult(Wire, frozen=True, kw_only=True):
-    """The snapshot for each volume and bind mount; "" for those that stay as they are.
+    """The snapshot for each volume and bind mount; "" for those that are not restored.
 
-    Of the latter, `Unrelated` are the project's volumes that neither the services nor their
+    `Unrelated` lists the project's unrestored volumes that neither the services nor their
     dependencies write to.
     """
 
     Snapshots: dict[str, str]
     Unrelated: list[str] = []
-    Ages: dict[str, int] = {}  # of the snapshots, in seconds
+    Ages: dict[str, int] = {}  # the snapshots' ages, in seconds

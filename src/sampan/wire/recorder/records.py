@@ -16,7 +16,7 @@ class Diagnosis(Wire, frozen=True, kw_only=True):
     Rule: str
     Cause: str
     Fix: str
-    IsLikely: bool = False  # the cause is a fact, but may not be what made the container fail
+    IsLikely: bool = False  # the finding is certain, but may not be why the container failed
 
     @property
     def text(self) -> str:
@@ -46,11 +46,11 @@ class RecordedFact(Wire, frozen=True, kw_only=True):
     Former: str = ""  # the subject before a `rename`
     Command: str = ""  # a suggested command
     Since: float = 0.0
-    Problem: "RecordedFact | None" = None  # that a fact of the kind `over` ends
-    Ending: str = ""  # how: recovered, stopped, finished, removed, succeeded or dismissed
+    Problem: "RecordedFact | None" = None  # the problem that an `over` fact resolves
+    Ending: str = ""  # recovered, stopped, finished, removed, succeeded or dismissed
     Log: int = 0
     Text: str = ""
-    Diagnosis: "Diagnosis | None" = None  # made when the failure happened
+    Diagnosis: "Diagnosis | None" = None  # computed when the failure happened
     IsAutoRemoved: bool = False  # the container was run with `--rm`
 
 
@@ -62,7 +62,7 @@ class Advice(Wire, frozen=True):
 
 
 class DiskView(Wire, frozen=True):
-    """A file system that containers may write to. `Subject` is that of its problems."""
+    """A file system that containers may write to. Its problems are filed under `Subject`."""
 
     Subject: str
     Path: str
@@ -82,7 +82,11 @@ class MachineView(Wire, frozen=True, kw_only=True):
 
 
 class EngineStatus(Wire, frozen=True, kw_only=True):
-    """`Recent` has the last day's updates, reboots and ended problems; `LastBackup` is 0 for none."""
+    """The engine's status.
+
+    `Recent` has the last day's updates, reboots and resolved problems. `LastBackup` is 0 if there
+    is no backup.
+    """
 
     Problems: list[RecordedFact]
     Advice: list[Advice]
@@ -113,7 +117,7 @@ class SubjectStory(Wire, frozen=True, kw_only=True):
     Subject: str
     Headline: RecordedFact | None = None
     IsOpen: bool = False  # the headline is an open problem
-    Over: RecordedFact | None = None  # the end of the headline's problem
+    Over: RecordedFact | None = None  # the resolution of the headline's problem
     Related: list[RecordedFact] = []  # other subjects' open problems that concern it
     IsGuess: bool = False  # the requested name matched only approximately
     Requests: list[RequestSum] = []
@@ -122,7 +126,7 @@ class SubjectStory(Wire, frozen=True, kw_only=True):
     Facts: list[RecordedFact] = []
     Lines: list[str] = []
     Diagnosis: "Diagnosis | None" = None
-    Advice: "list[Advice]" = []  # in quotes, or the type would be this default
+    Advice: "list[Advice]" = []  # quoted, because the field shadows the class
 
 
 class RunLine(Wire, frozen=True):
@@ -168,7 +172,7 @@ class LoadSeries(Wire, frozen=True):
     Subject: str
     Containers: list[str]
     Points: list[LoadPoint]
-    Requests: list[RequestSeries] = []  # these two only for subjects that were asked for by name
+    Requests: list[RequestSeries] = []  # this and `Deploys`: only if requested by name
     Deploys: list[float] = []
 
 
@@ -187,7 +191,7 @@ class ReceiverRequest(Wire, frozen=True):
 
 
 class ReceiverView(Wire, frozen=True):
-    """A receiver of alerts. `Address` has no secrets; `Error` is that of the last attempt."""
+    """A receiver of alerts. `Address` has no secrets; `Error` is from the last attempt."""
 
     Id: str
     Kind: str  # webhook, apprise, heartbeat, backup (the backups' webhook), or a known service

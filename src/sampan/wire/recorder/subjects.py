@@ -4,7 +4,10 @@ from sampan.wire.codec import Wire
 
 
 class SubjectContainer(Wire, frozen=True, kw_only=True):
-    """`State` is that of `ps`, or "updating"; `Version` is the image's label."""
+    """A subject's container.
+
+    `State` is as in `ps`, or "updating"; `Version` is the image's label.
+    """
 
     Id: str
     Name: str
@@ -16,11 +19,11 @@ class SubjectContainer(Wire, frozen=True, kw_only=True):
     Ports: list[int]  # published
     Sites: list[str] = []  # its domains with their paths
     ExitCode: int | None = None  # of the last run; None from an older engine
-    IsStopped: bool = False  # on request
+    IsStopped: bool = False  # stopped by a user
 
 
 class SubjectView(Wire, frozen=True):
-    """`First` and `Last` are the times of its records, or 0. Ended tasks and jobs are left out."""
+    """`First` and `Last` are the times of its records, or 0. Exited tasks and jobs are omitted."""
 
     Name: str
     First: float

@@ -8,7 +8,7 @@ _DAY_S = 86400
 
 
 def format_moment(moment_s: float, word: str = "at") -> str:
-    """Return "at 03:12", "yesterday at 03:12" or "on 3 Nov at 03:12"; `word` may be "since"."""
+    """Return "at 03:12", "yesterday at 03:12" or "on 3 Nov at 03:12"; or with "since"."""
     then = time.localtime(moment_s)
     today = time.localtime()
     clock = time.strftime("%H:%M", then)
@@ -67,7 +67,7 @@ def count_problems(count: int) -> str:
 
 
 def tell_age(since_s: float, moment_s: float) -> str:
-    """Return " (open since ...)" if the problem began over a minute before `moment_s`, or ""."""
+    """Return " (open since ...)" if the problem began over a minute before `time_s`, or ""."""
     return f" (open {format_moment(since_s, 'since')})" * (moment_s > since_s + 60)
 
 
