@@ -28,7 +28,8 @@ class CgroupCpuStats(Struct, frozen=True, kw_only=True):
 class CgroupMemoryStats(Struct, frozen=True, kw_only=True):
     usage_bytes: int = 0
     max_usage_bytes: int = 0
-    limit_bytes: int = 0  # 0: none
+    # 0 means unlimited.
+    limit_bytes: int = 0
     failures: int = 0
     details: dict[str, int] = field(default_factory=dict)  # memory.stat
 
@@ -38,7 +39,7 @@ class IoEntry(Struct, frozen=True):
 
     major: int
     minor: int
-    operation: str  # as dockerd has it: Read, Write, Sync, ... of version 1; read, write of 2
+    operation: str  # as in dockerd: Read, Write, Sync, ... in v1; read, write in v2
     value: int
 
 
@@ -46,7 +47,7 @@ class GroupStats(Struct, frozen=True, kw_only=True):
     cpu: CgroupCpuStats
     memory: CgroupMemoryStats
     pids: int = 0
-    pids_limit: int = 0  # 0: none
+    pids_limit: int = 0  # 0 means unlimited
     io_bytes: tuple[IoEntry, ...] = ()
     io_operations: tuple[IoEntry, ...] = ()
 
@@ -108,7 +109,7 @@ def _read_text(path: Path) -> str:
 
 
 def _read_number(path: Path) -> int:
-    """Return the number in a file; 0 for "max"."""
+    """Return the number in a file; 0 for "max" or a missing file."""
     text = _read_text(path)
     return int(text) if text.isdecimal() else 0
 
@@ -180,13 +181,13 @@ def _read_io_v1(folder: Path | None, name: str) -> Iterator[IoEntry]:
     )
     for line in path.read_text().splitlines() if path else ():
         row = line.split()
-        if len(row) == 3:  # the last one is the total over all devices
+        if len(row) == 3:  # the last row is the total over all devices
             major, _, minor = row[0].partition(":")
             yield IoEntry(int(major), int(minor), row[1], int(row[2]))
 
 
 def _read_io_v2(folder: Path, wanted: dict[str, str]) -> Iterator[IoEntry]:
-    """Read the counters of `io.stat` by device; `wanted` maps their keys to operation names."""
+    """Yield the per-device counters of `io.stat`; `operations` maps keys to operation names."""
     for line in _read_text(folder / "io.stat").splitlines():
         device, *pairs = line.split()
         major, _, minor = device.partition(":")

@@ -1,9 +1,10 @@
 """Control groups: v1, v2 and hybrid mode.
 
-A container's group has one path, e.g. `/sampan/<id>`, the same in every hierarchy: with version 1
-one hierarchy a controller below /sys/fs/cgroup, with version 2 a single one. `CgroupLayout` says
-what is mounted where; the functions of cgroup_stats.py and the methods here take group paths.
-The OCI runtime makes a container's group and removes it; the rest here reads, updates and sweeps.
+A container's group has one path, e.g. `/sampan/<id>`, the same in every hierarchy: v1 has one
+hierarchy per controller below /sys/fs/cgroup, and v2 has a single hierarchy. `CgroupLayout` says
+what is mounted where; the functions of cgroup_stats.py and the methods here take group paths. The
+OCI runtime creates and removes a container's group; this module reads and updates groups, and
+cleans up leftover ones.
 
 crun refuses hybrid mode while v2 still has controllers. `mount_missing` gives each of them its own
 v1 hierarchy, as Debian's cgroupfs-mount does. These mounts belong to the host and are never
@@ -54,7 +55,7 @@ def join_group(parent: str, name: str) -> str:
 
 
 class CgroupLimits(Struct, frozen=True, kw_only=True):
-    """The limits that `update` changes; None leaves a limit as it is, -1 lifts it.
+    """The limits that `update` changes; None keeps a limit, and -1 removes it.
 
     Set memory and swap together, and likewise quota and period: v2 stores both in one file, or
     derives one from the other.
@@ -68,7 +69,7 @@ class CgroupLimits(Struct, frozen=True, kw_only=True):
     cpu_period_us: int | None = None
     cpuset_cpus: str | None = None
     cpuset_mems: str | None = None
-    cpu_realtime_period_us: int | None = None  # version 1 only, as the next one
+    cpu_realtime_period_us: int | None = None  # v1 only, like the next field
     cpu_realtime_runtime_us: int | None = None
     pids: int | None = None
     blkio_weight: int | None = None  # 10 to 1000
@@ -81,7 +82,7 @@ class DeviceLimit(Struct, frozen=True):
     kind: str
     major: int
     minor: int
-    value: int  # 0 lifts it
+    value: int  # 0 removes the limit
 
 
 class CgroupLayout(Struct, frozen=True):
@@ -103,7 +104,7 @@ class CgroupLayout(Struct, frozen=True):
             left, _, right = row.partition(" - ")
             kind, _, options = right.split(" ", 2)
             target = Path(left.split(" ")[4])
-            if target == ROOT:  # it covers what was mounted there before
+            if target == ROOT:  # this mount hides the earlier ones
                 controllers = {}
                 unified = None
             if kind == "cgroup2" and unified is None:
@@ -165,14 +166,14 @@ class CgroupLayout(Struct, frozen=True):
     def processes(self, group: str) -> list[int]:
         """Return the pids in the group and below it."""
         pids: set[int] = set()
-        folder = self.folder(group, "devices")  # version 1 has every container there
+        folder = self.folder(group, "devices")  # in v1, every container is in this hierarchy
         for below, _, _ in os.walk(folder) if folder else ():
             with suppress(OSError):
                 pids.update(map(int, (Path(below) / "cgroup.procs").read_text().split()))
         return sorted(pids)
 
     def remove(self, group: str) -> None:
-        """Remove the group and empty ones below it, everywhere. Busy ones raise OSError."""
+        """Remove the group and its subgroups in every hierarchy. Raises OSError if one is busy."""
         for folder in self.folders(group):
             for below, _, _ in os.walk(folder, topdown=False):
                 Path(below).rmdir()
@@ -234,6 +235,7 @@ class CgroupLayout(Struct, frozen=True):
 
 
 def _write(setting: Path, value: str) -> None:
+    """Write a cgroup setting. Raises Internal if the kernel rejects it."""
     try:
         setting.write_text(value)
     except OSError as error:
@@ -242,7 +244,7 @@ def _write(setting: Path, value: str) -> None:
 
 
 def render_v1_settings(limits: CgroupLimits) -> dict[str, str]:
-    """Return the limits as texts by version 1's file names, in the order of writing."""
+    """Return the values to write by cgroup v1 file name, in write order."""
     pairs = {
         "memory.limit_in_bytes": limits.memory_bytes,
         "memory.memsw.limit_in_bytes": limits.memory_swap_bytes,
@@ -261,7 +263,7 @@ def render_v1_settings(limits: CgroupLimits) -> dict[str, str]:
 
 
 def render_v2_settings(limits: CgroupLimits) -> dict[str, str]:
-    """Return the limits as texts by version 2's file names."""
+    """Return the values to write by cgroup v2 file name."""
     settings: dict[str, str] = {}
 
     def limit(name: str, value: int | None) -> None:
@@ -308,7 +310,7 @@ def find_own_procs_file(layout: CgroupLayout) -> Path | None:
     """Return `cgroup.procs` of a group that this process is in; None if none is visible."""
     for row in Path("/proc/self/cgroup").read_text().splitlines():
         _, names, group = row.split(":", 2)
-        if names and layout.version is CgroupVersion.V2:  # a covered hierarchy
+        if names and layout.version is CgroupVersion.V2:  # a v1 hierarchy hidden by the v2 mount
             continue
         for controller in names.split(","):
             folder = layout.folder(group.removeprefix(layout.top), controller.removeprefix("name="))
@@ -320,8 +322,8 @@ def find_own_procs_file(layout: CgroupLayout) -> Path | None:
 def mount_missing(layout: CgroupLayout) -> tuple[CgroupLayout, tuple[str, ...]]:
     """Give controllers that hybrid mode leaves to version 2 their own version 1 hierarchy.
 
-    Returns the new layout and those that couldn't be moved (in use, or not permitted); crun can't
-    run then.
+    Returns the new layout and the controllers that couldn't be moved (in use, or not permitted);
+    crun can't run then.
     """
     missing = layout.list_unified_controllers()
     if not missing:

@@ -1,6 +1,6 @@
 """Let a thread create files as another user, while it keeps its capabilities.
 
-On an id-mapped mount (userns.py) this machine's root has no id, so creating a file fails with
+On an id-mapped mount (userns.py) the host's root has no id, so creating a file fails with
 EOVERFLOW. The mount's own root can create it.
 """
 
@@ -9,7 +9,7 @@ from contextlib import contextmanager
 
 from sampan.linux import libc
 
-_NOBODY_NEW = 2**32 - 1  # an invalid id: the call changes nothing and returns the current id
+_NOBODY_NEW = 2**32 - 1  # with it, setfsuid changes nothing and returns the current id
 
 
 def get_current_owner() -> tuple[int, int]:
@@ -19,8 +19,9 @@ def get_current_owner() -> tuple[int, int]:
 
 @contextmanager
 def act_as(owner: tuple[int, int] | None) -> Iterator[None]:
-    """Give the calling thread's new files to `owner` (uid, gid), keeping its capabilities; None
-    changes nothing. Don't await inside.
+    """Set the calling thread's file system uid and gid to `owner` inside the block.
+
+    The thread keeps its capabilities. None changes nothing. Don't await inside the block.
     """
     if owner is None:
         yield

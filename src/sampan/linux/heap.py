@@ -19,7 +19,7 @@ M_ARENA_MAX = -8  # malloc.h
 
 
 def find_trim() -> Callable[[], object] | None:
-    """Return a function that gives freed heap memory back (malloc_trim), or None without one."""
+    """Return a function that calls malloc_trim, or None if the C library doesn't have it."""
     trim = getattr(ctypes.CDLL(None), "malloc_trim", None)
     return None if trim is None else partial(trim, ctypes.c_size_t(0))
 
@@ -32,7 +32,7 @@ def share_one_heap() -> None:
 
 
 class Heap:
-    """The process's heap. `trim` is malloc_trim, if any; `spent_s` returns CPU time."""
+    """The process's heap. `trim` is malloc_trim, if any; `cpu_time_s` returns the CPU time used."""
 
     def __init__(
         self,
@@ -46,7 +46,7 @@ class Heap:
         self._last_s = 0.0
 
     async def tidy(self) -> None:
-        """Return free pages to the kernel, if the process has worked since the last time."""
+        """Return free pages to the kernel, if enough CPU time was used since the last trim."""
         if self._trim is not None and self._spent_s() - self._last_s >= WORK_S:
             await self._workers.run(self._trim)
             self._last_s = self._spent_s()

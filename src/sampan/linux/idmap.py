@@ -1,7 +1,7 @@
 """The uid and gid mapping between a user namespace and the host. Pure except for `read`.
 
-A range says `inside` (the namespace's number), `outside` (the machine's) and how many follow, as
-the lines of /proc/<pid>/uid_map do. A namespace may have several.
+A range consists of its first id in the namespace, its first id on the host and a count, like a line
+of /proc/<pid>/uid_map. A namespace may have several ranges.
 """
 
 from collections.abc import Iterable, Sequence
@@ -9,7 +9,7 @@ from pathlib import Path
 
 from msgspec import Struct
 
-OVERFLOW = 65534  # "nobody": what the kernel shows for a number without counterpart
+OVERFLOW = 65534  # "nobody": what the kernel shows for an unmapped id
 
 
 class IdRange(Struct, frozen=True):
@@ -24,15 +24,15 @@ class IdMap(Struct, frozen=True):
 
     @property
     def root(self) -> tuple[int, int]:
-        """The machine's uid and gid of the namespace's root."""
+        """The host uid and gid of the namespace's root."""
         return self.outside(0, 0)
 
     def outside(self, uid: int, gid: int) -> tuple[int, int]:
-        """Translate a uid and gid of the namespace to the machine's."""
+        """Translate a uid and gid of the namespace to host ids; unmapped ones become 65534."""
         return _translate(uid, _map_outward(self.uids)), _translate(gid, _map_outward(self.gids))
 
     def inside(self, uid: int, gid: int) -> tuple[int, int]:
-        """Translate a uid and gid of the machine to the namespace's."""
+        """Translate a host uid and gid to the namespace's ids; unmapped ones become 65534."""
         return _translate(uid, _map_inward(self.uids)), _translate(gid, _map_inward(self.gids))
 
     def has(self, uid: int, gid: int) -> bool:

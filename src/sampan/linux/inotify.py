@@ -43,7 +43,7 @@ class FolderWatch:
         os.close(self._fd)
 
     async def changed(self) -> None:
-        """Return once something changed since the last return."""
+        """Wait until the directory has changed since the previous call returned."""
         await self._changed.wait()
         self._changed.clear()
 

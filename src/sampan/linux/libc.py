@@ -1,10 +1,10 @@
 """ctypes wrappers for system calls missing from Python 3.11 or its conda-forge and uv builds.
 
 Each function is one system call: it takes the kernel's own arguments, raises OSError (with errno,
-the call's name and the path that it was about) and keeps no state. Calls newer than Linux 5.0 have
-one number on all architectures and go through `syscall`, so that the C library's age is no matter.
+the call's name and the affected path) and keeps no state. Calls newer than Linux 5.0 have
+one number on all architectures and go through `syscall`, so they work with any C library version.
 ctypes drops the interpreter lock during a call: all of this is safe from any thread, but `setns`,
-`unshare` and everything under them change the *calling thread* only.
+`unshare` and the functions built on them change the *calling thread* only.
 """
 
 import ctypes
@@ -203,7 +203,10 @@ def open_tree(dirfd: int, path: StrPath, flags: int) -> int:
 
 @contextmanager
 def clone_tree(path: StrPath, flags: int = 0) -> Iterator[int]:
-    """Hold a detached copy of the mount at `path`; with AT_RECURSIVE, of those below it too."""
+    """Yield the descriptor of a detached copy of the mount at `path`, and close it afterwards.
+
+    With AT_RECURSIVE, the copy includes submounts.
+    """
     tree = open_tree(AT_FDCWD, path, OPEN_TREE_CLONE | OPEN_TREE_CLOEXEC | flags)
     try:
         yield tree

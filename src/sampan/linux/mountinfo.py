@@ -10,8 +10,8 @@ _OCTAL = re.compile(r"\\([0-7]{3})")
 
 class HostMount(Struct, frozen=True):
     point: str
-    shared: bool  # passes mounts on, and gets those of its peers
-    slave: bool  # gets those of its master
+    shared: bool  # propagates mounts to and from its peer group
+    slave: bool  # receives mounts from its master
     fstype: str = ""
     device: str = ""  # MAJOR:MINOR, which all mounts of a file system share
 
@@ -24,7 +24,7 @@ def find_mount(path: Path) -> HostMount:
         fields = line.split(" ")
         point = _OCTAL.sub(lambda match: chr(int(match[1], 8)), fields[4])
         covers = point in {"/", wanted} or wanted.startswith(f"{point}/")
-        if covers and len(point) >= len(best.point):  # of equal ones the last is on top
+        if covers and len(point) >= len(best.point):  # the last one is on top
             optional = fields[6 : fields.index("-", 6)]
             best = HostMount(
                 point,

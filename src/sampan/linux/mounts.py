@@ -1,8 +1,8 @@
 """Describe mounts, parse their options, and mount or unmount them.
 
-A `KernelMount` says what to mount but not where: snapshotters, volumes and the spec builder hand
-them around, `mount_all` puts them at a target. Options are the words of fstab and OCI ("ro",
-"nosuid", "rbind", "rslave", "size=64m"); words that aren't flags go to the file system as data.
+A `KernelMount` says what to mount but not where: snapshotters, volumes and the spec builder pass
+them around, and `mount_all` mounts them at a target. Options are those of fstab and OCI ("ro",
+"nosuid", "rbind", "rslave", "size=64m"); options that aren't flags go to the file system as data.
 
 Overlay mounts list their lower directories in `lowers` (uppermost first), not as an option:
 mount(2) data is limited to one page, which a hundred layers fill. Longer lists are passed
@@ -80,8 +80,10 @@ _LOCKED = {
 
 
 class KernelMount(Struct, frozen=True):
-    """A mount without a target. `source` of a bind is a path. Only overlays have `lowers`, and
-    `owner`, who gets the files that overlayfs makes for itself (see file_owner.py).
+    """A mount without a target.
+
+    The `source` of a bind mount is a path. Only overlays have `lowers` and `owner`, which owns the
+    files that overlayfs creates for itself (see file_owner.py).
     """
 
     fstype: str
@@ -105,8 +107,9 @@ def describe_overlay(
     options: tuple[str, ...] = (),
     owner: tuple[int, int] | None = None,
 ) -> KernelMount:
-    """Describe an overlay mount. `lowers` come uppermost first; without `upper` it is read-only and
-    needs two.
+    """Describe an overlay mount; `lowers` are ordered uppermost first.
+
+    Without `upper` the overlay is read-only and needs at least two lower directories.
     """
     if upper is not None:
         options = (f"upperdir={upper}", f"workdir={work}", *options)
@@ -130,7 +133,7 @@ def parse_options(options: Iterable[str]) -> ParsedOptions:
 
 
 def mount_all(mounts: Sequence[KernelMount], target: Path) -> None:
-    """Mount one over the other at `target`; on failure nothing stays mounted."""
+    """Stack the mounts at `target`, in order; on failure, unmount them again."""
     for done, mount in enumerate(mounts):
         try:
             mount_one(mount, target)
@@ -179,8 +182,9 @@ def _bind(source: str, target: Path, parsed: ParsedOptions) -> None:
 
 
 def list_locked_options(source: str) -> tuple[str, ...]:
-    """Return the options of `source`'s mount that a bind in a user namespace must repeat; none if
-    it's missing.
+    """Return the options of `source`'s mount that a bind mount in a user namespace must keep.
+
+    Returns () if `source` is missing or inaccessible.
     """
     try:
         flags = os.statvfs(source).f_flag
@@ -219,7 +223,7 @@ def _mount_overlay(mount: KernelMount, parsed: ParsedOptions, target: Path) -> N
 
 
 def _mount_overlay_stepwise(mount: KernelMount, parsed: ParsedOptions, target: Path) -> None:
-    """Mount an overlay by fsconfig, one lower layer a call, to avoid the length limit."""
+    """Mount an overlay by fsconfig, one lower layer per call, to avoid the length limit."""
     context = libc.fsopen("overlay")
     try:
         libc.fsconfig_string(context, "source", mount.source)

@@ -2,7 +2,7 @@
 
 A namespace is named by the path of its mount. The mount is made in the caller's mount namespace:
 an OCI runtime can open it, and it survives the daemon. Removing the mount drops the namespace as
-soon as nobody else holds it; the kernel then takes its interfaces away in the background.
+soon as nobody else holds it; the kernel then removes its interfaces in the background.
 
 `enter_netns` temporarily moves the *calling thread*; anything opened inside (sockets, /proc/sys)
 belongs to that namespace permanently. Don't await inside it.
@@ -21,7 +21,7 @@ from pathlib import Path
 from sampan.linux import libc
 from sampan.linux.mounts import unmount
 
-OWN = Path("/proc/thread-self/ns/net")  # of whoever opens it
+OWN = Path("/proc/thread-self/ns/net")  # resolves to the namespace of the opening thread
 
 
 def open_netns(path: Path) -> int:
@@ -39,7 +39,7 @@ def is_netns(path: Path) -> bool:
 
 @contextmanager
 def _return_home() -> Iterator[None]:
-    """Bring the calling thread back into the namespace that it has now.
+    """Restore the calling thread's current network namespace after the block.
 
     Raises PermissionError before the block if the thread could not return. A rootless engine's
     thread can leave the host's namespace, but can't enter it.
@@ -81,13 +81,13 @@ def enter_netns_at(path: Path) -> Iterator[None]:
         os.close(netns)
 
 
-MakeNetns = Callable[[], int]  # the descriptor of a new one
+MakeNetns = Callable[[], int]  # returns the descriptor of a new namespace
 
 
 def create_netns(path: Path, prepare: Callable[[], None], make: MakeNetns | None = None) -> None:
     """Create a namespace, run `prepare` inside it and mount it at `path`; undo on failure.
 
-    `path` must not be a mount yet. `make` creates a namespace owned by another user namespace.
+    `path` must not be a mount yet. `factory` creates a namespace owned by another user namespace.
     """
     os.close(os.open(path, os.O_RDONLY | os.O_CREAT | os.O_CLOEXEC, 0o444))
     try:
@@ -125,7 +125,7 @@ def remove_netns(path: Path) -> None:
 
 
 def act_in_mounts_of(pid: int, act: Callable[[], None]) -> None:
-    """Call `act` in the mount namespace of `pid`, unless the process exited. Raises OSError."""
+    """Call `action` in the mount namespace of `pid`, unless the process exited. Raises OSError."""
     try:
         namespace = os.open(f"/proc/{pid}/ns/mnt", os.O_RDONLY | os.O_CLOEXEC)
     except FileNotFoundError:
@@ -137,7 +137,7 @@ def act_in_mounts_of(pid: int, act: Callable[[], None]) -> None:
         act()
 
     try:
-        with ThreadPoolExecutor(1, "mounts") as thread:  # which stays in that namespace
+        with ThreadPoolExecutor(1, "mounts") as thread:  # the thread can't leave again
             thread.submit(enter).result()
     finally:
         os.close(namespace)

@@ -1,10 +1,11 @@
-"""A small process in a user namespace, which makes network namespaces that belong to it.
+"""A helper process inside a user namespace that creates network namespaces owned by it.
 
-Run by userns.py as `python -I -S .../nsmaker.py CHANNEL [USERNS]`: a daemon has threads, and a
-process with threads can't enter a user namespace. CHANNEL is one end of a socket pair, USERNS the
-user namespace's descriptor; without it a new one is made. The first answer says that the process is
-in it; from then on each byte asks for a network namespace, whose descriptor comes back. An answer
-of digits is an errno. The process ends with the daemon.
+Run by userns.py as `python -I -S .../nsmaker.py CHANNEL [USERNS]`: the daemon has threads, and a
+process with threads can't enter a user namespace. CHANNEL is one end of a socket pair, and USERNS
+is the user namespace's descriptor; without it a new one is created. The first response confirms
+that the process has entered it. After that, each byte requests a network namespace, and the
+response carries its descriptor. A response of digits is an errno. The process exits with the
+daemon.
 """
 
 import os

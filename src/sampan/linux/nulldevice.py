@@ -1,8 +1,8 @@
 """Open /dev/null for processes that an OCI runtime starts.
 
-crun changes the owner of the standard streams to the container's user. If one of them is the
-machine's /dev/null, that changes it for everybody. Through a read-only mount, reading and writing
-work as usual, but the kernel refuses the change of owner, and crun accepts that.
+crun changes the owner of the standard streams to the container's user. If one of them is the host's
+/dev/null, that changes it for everybody. Through a read-only mount, reading and writing work as
+usual, but the kernel refuses the change of owner, and crun accepts that.
 """
 
 import os

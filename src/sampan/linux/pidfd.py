@@ -46,7 +46,7 @@ class PidFd:
 def read_start_tick(pid: int) -> int | None:
     """Return the clock tick at which the process started; None if there's no such process.
 
-    With the pid it names one process until the next boot.
+    Together with the pid, it identifies one process until the next boot.
     """
     try:
         with open(f"/proc/{pid}/stat", "rb") as source:  # noqa: PTH123 - procfs, hot path

@@ -1,4 +1,4 @@
-"""The one table of what the kernel lets this engine do.
+"""Detect what the kernel permits this engine to do.
 
     the engine is                     ids      foreign namespaces   control groups
     the machine's root                all      none                 all
@@ -25,7 +25,7 @@ from sampan.linux.mounts import unmount
 
 _ALL_IDS = (IdRange(0, 0, 2**32 - 1),)
 _NS_GET_USERNS = 0xB701  # <linux/nsfs.h>
-_OWN_GROUPS = ("/sys/fs/cgroup/cgroup.procs", "/sys/fs/cgroup/freezer/cgroup.procs")  # 2, 1
+_OWN_GROUPS = ("/sys/fs/cgroup/cgroup.procs", "/sys/fs/cgroup/freezer/cgroup.procs")  # v2, v1
 
 NESTING = "in an LXC container, turn nesting on (Proxmox: features: nesting=1)"
 DELEGATION = "a rootless engine gets them from the user's systemd instance, with cgroup version 2"
@@ -53,7 +53,7 @@ class Privileges(Struct, frozen=True):
 
     @property
     def overlay_xattrs(self) -> str:
-        """The prefix of the extended attributes in which overlayfs keeps its marks."""
+        """The prefix of the extended attributes in which overlayfs keeps its metadata."""
         return "user.overlay." if self.ids else "trusted.overlay."
 
     @property
@@ -95,7 +95,7 @@ def read_privileges() -> Privileges:
 
 
 def check_nesting(folder: Path) -> None:
-    """Raise Unsupported if this root of a user namespace can't have containers.
+    """Raise Unsupported if this engine, which is root in a user namespace, can't run containers.
 
     Temporarily mounts procfs below `folder`, since each container needs it. The kernel refuses that
     if every existing procfs mount is partly covered, as in LXC without nesting.

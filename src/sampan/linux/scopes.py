@@ -1,6 +1,6 @@
 """systemd-managed cgroups: one scope per container, as in dockerd.
 
-A scope lies in a slice, whose name says its place in the tree. Three ways to write the same group:
+A scope is in a slice, whose name encodes its path in the tree. Three ways to write the same group:
 
     docker-<id>.scope                                        systemd's unit
     a-b.slice:docker:<id>                                    linux.cgroupsPath, for OCI runtimes
@@ -27,7 +27,7 @@ _PATH = re.compile(rf"/(?:[^/]+\.slice/)*?(?:([^/]+\.slice)/)?{_PREFIX}-([^/]+)\
 
 
 def find_obstacle(layout: CgroupLayout, running: Path = RUNNING, bus: Path = BUS) -> str:
-    """Return why systemd can't make groups for containers here; "" if it can."""
+    """Return why systemd can't create cgroups for containers here; "" if it can."""
     if layout.version is not CgroupVersion.V2:
         return "the host doesn't use cgroup version 2 exclusively"
     if not running.is_dir():
@@ -36,12 +36,12 @@ def find_obstacle(layout: CgroupLayout, running: Path = RUNNING, bus: Path = BUS
 
 
 def is_slice(parent: str) -> bool:
-    """Return whether a cgroup parent is the name of a slice, and no path."""
+    """Return whether a cgroup parent is a slice name rather than a path."""
     return _SLICE.fullmatch(parent) is not None
 
 
 def make_scope_path(slice_name: str, name: str) -> str:
-    """Return the cgroup path of the scope `name` in a slice; `a-b.slice` lies in `a.slice`."""
+    """Return the cgroup path of the scope `name` in a slice; `a-b.slice` is in `a.slice`."""
     words = slice_name.removesuffix(".slice").split("-") if slice_name != _ROOT else []
     slices = ["-".join(words[: count + 1]) + ".slice/" for count in range(len(words))]
     return f"/{''.join(slices)}{_PREFIX}-{name}.scope"

@@ -42,12 +42,12 @@ _OPTIMIZE, _BINARY_TREE = 8, 2  # SCMP_FLTATR_CTL_OPTIMIZE: a tree instead of a 
 _UNKNOWN = -1  # __NR_SCMP_ERROR
 _PERMISSIVE = {"SCMP_ACT_ALLOW", "SCMP_ACT_LOG", "SCMP_ACT_TRACE"}
 
-# <linux/audit.h>: the library names architectures as the kernel does, but for x32, whose system
-# calls are those of x86-64 with a bit of their own
+# <linux/audit.h>: the library names architectures as the kernel does, except x32, whose system
+# calls are those of x86-64 with an extra bit set
 _X86_64 = 0xC000003E
 _X32 = 0x4000003E
 _ARM = 0x40000028
-_OTHER_NUMBERS = {_X86_64: 1 << 30, _ARM: 0x0F0000}  # begin here: x32's, and __ARM_NR_BASE
+_OTHER_NUMBERS = {_X86_64: 1 << 30, _ARM: 0x0F0000}  # the x32 bit, and __ARM_NR_BASE
 # <linux/bpf_common.h>: load a word of struct seccomp_data, compare, return
 _LOAD = 0x20
 _EQUAL = 0x15
@@ -126,7 +126,7 @@ def compile_filter(profile: dict[str, Any]) -> bytes:
 
 
 def _refuse_newer(library: ctypes.CDLL, architectures: list[int], names: set[bytes]) -> bytes:
-    """Return instructions that answer ENOSYS to system calls numbered above all of `names`."""
+    """Return instructions that return ENOSYS for system calls numbered above all of `names`."""
     program = b""
     for architecture in architectures:
         end = _OTHER_NUMBERS.get(architecture, 0x7FFFFFFF)
@@ -147,7 +147,7 @@ def _refuse_newer(library: ctypes.CDLL, architectures: list[int], names: set[byt
 
 
 def _encode_action(name: str, number: int | None) -> int:
-    """Return libseccomp's value for the action, with the errno `number` (default EPERM)."""
+    """Return libseccomp's value for the action, with `errno_ret` (default EPERM)."""
     try:
         action = _ACTIONS[name]
     except KeyError:

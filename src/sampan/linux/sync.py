@@ -41,7 +41,7 @@ class EarlySync:
         self._early: Future[None] | None = None  # until `wait` has seen its outcome
 
     def note_written(self, size_bytes: int) -> None:
-        """Count written bytes; after `every_bytes`, start a background sync if none is running.
+        """Count written bytes; after `interval_bytes`, start a background sync if none is running.
 
         After a failed sync, no new one starts until `wait` has raised the error.
         """
@@ -54,14 +54,14 @@ class EarlySync:
                 thread.shutdown(wait=False)
 
     def wait(self) -> None:
-        """Wait for the thread, and raise its failure: the kernel reports each only once."""
+        """Wait for the background sync and raise its error, which the kernel reports only once."""
         early, self._early, self._unsynced_bytes = self._early, None, 0
         if early is not None:
             early.result()
 
 
 def start_writeback(descriptor: int, offset: int, length: int) -> None:
-    """Ask the kernel to begin writing a range out. Only a hint: its failure means nothing."""
+    """Ask the kernel to begin writing a range out. Only a hint: errors are ignored."""
     _libc.sync_file_range(descriptor, offset, length, _SYNC_FILE_RANGE_WRITE)
 
 

@@ -5,12 +5,12 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 
 _ROOT = "/proc/sys/"
-_MOST_BYTES = 4096  # the kernel gives no more at once
+_MOST_BYTES = 4096  # the kernel returns no more in one read
 
 
 def _open(path: str, flags: int) -> int:
     """Open a path below /proc/sys, or an absolute one from `open_sysctl_folder`."""
-    whole = os.path.join(_ROOT, path)  # noqa: PTH118 - a container's start asks a dozen times
+    whole = os.path.join(_ROOT, path)  # noqa: PTH118 - hot path of container starts
     return os.open(whole, flags | os.O_CLOEXEC)
 
 
@@ -54,7 +54,7 @@ def ensure_sysctl(path: str, value: str) -> bool:
         held = _open(path, os.O_RDWR)
     except FileNotFoundError:
         return False
-    except OSError:  # can't be written, and may not need to
+    except OSError:  # not writable, but the value may already be correct
         if read_sysctl(path) != value:
             raise
         return True

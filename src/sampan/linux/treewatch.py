@@ -39,7 +39,7 @@ class TreeWatch:
     """A context manager that watches `roots`, except for the paths that `skip` accepts."""
 
     def __init__(self, roots: Iterable[Path], skip: Callable[[Path], bool]) -> None:
-        """Start watching. Raises OSError (ENOSPC: the user may have no more watches)."""
+        """Start watching. Raises OSError (ENOSPC: the user's watch limit is reached)."""
         self._fd = _libc.inotify_init1(os.O_NONBLOCK | os.O_CLOEXEC)
         if self._fd < 0:
             raise make_error("inotify_init1")
@@ -114,6 +114,6 @@ class TreeWatch:
         path = folder / name
         changed = {path}
         if mask & IN_ISDIR and mask & (IN_CREATE | IN_MOVED_TO):
-            with suppress(FileNotFoundError):  # it has gone again
+            with suppress(FileNotFoundError):  # it was already removed
                 changed |= set(self._add(path))
         return changed

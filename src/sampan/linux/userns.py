@@ -1,10 +1,10 @@
 """The containers' user namespace, and id-mapped mounts for it.
 
-The namespace's root is an ordinary user outside (idmap.py). It has power only over namespaces that
-this one owns, so the containers' network namespaces are created inside it, by a helper process
-(nsmaker.py). The namespace lives as long as that process or any container in it.
+The namespace's root is an ordinary user outside (idmap.py). It has capabilities only over
+namespaces that this one owns, so the containers' network namespaces are created inside it, by a
+helper process (nsmaker.py). The namespace lives as long as that process or any container in it.
 
-Files keep on disk the owners that containers see: `show` mounts a directory a second time with
+On disk, files have the owners that containers see: `show` mounts a directory a second time with
 shifted owners (Linux 5.12; ext4, xfs, btrfs and others).
 """
 
@@ -69,8 +69,9 @@ class _Maker:
         self._process.wait()
 
     def make_netns(self) -> int:
-        """Ask the process for a network namespace. Raises OSError if it is gone, Unavailable if the
-        kernel refuses.
+        """Request a network namespace from the helper, and return its descriptor.
+
+        Raises OSError if the helper has exited, and Unavailable if the kernel refuses.
         """
         self._channel.send(b"n")
         message, descriptors, _, _ = socket.recv_fds(self._channel, 16, 1)
@@ -82,7 +83,7 @@ class _Maker:
 
 
 def _check(message: bytes, wanted: bytes) -> None:
-    """Raise Unavailable unless the namespace maker's answer is `wanted`; others are errnos."""
+    """Raise Unavailable unless the helper's response is `expected`; any other is an errno."""
     if message == wanted:
         return
     reason = os.strerror(int(message)).lower() if message else "its process exited"
@@ -123,7 +124,7 @@ class UserNamespace:
         with self._lock:
             try:
                 return self._maker.make_netns()
-            except OSError:  # somebody has killed the process
+            except OSError:  # the helper process was killed
                 self._maker.close()
                 self._maker = _Maker(self._descriptor)
                 return self._maker.make_netns()

@@ -8,8 +8,8 @@ Since Linux 6.12 the kernel can delete by filter, at a tenth of the cost of a du
 request per port, so many ports still share one dump. Dumps are filtered too, because a busy host
 has tens of thousands of flows.
 
-Message layout: <linux/netfilter/nfnetlink_conntrack.h>; what CTA_FILTER means is in the kernel's
-net/netfilter/nf_conntrack_netlink.c alone.
+Message layout: <linux/netfilter/nfnetlink_conntrack.h>; CTA_FILTER is documented only by the
+kernel's net/netfilter/nf_conntrack_netlink.c.
 """
 
 import errno
@@ -77,7 +77,7 @@ def _make_port_filter(number: bytes = b"") -> bytes:
 
 
 def _make_filter(flow: bytes, by: int) -> bytes:
-    """Pack a conntrack filter that compares the protocol and the fields `by` with `flow`."""
+    """Pack a conntrack filter that matches `flow` by protocol and the fields in `field_mask`."""
     flags = attr(_FILTER_ORIG, struct.pack("=I", by | _BY_PROTO))
     return nest(_TUPLE_ORIG, flow) + nest(_FILTER, flags)
 
@@ -88,15 +88,15 @@ def _read_port(flow: bytes) -> bytes:
 
 
 def _make_request(family: socket.AddressFamily, kind: int, flags: int, body: bytes) -> Request:
-    head = struct.pack(">BBH", family, 1, 0)  # version 1: deletions are of this family alone
+    head = struct.pack(">BBH", family, 1, 0)  # version 1: deletions affect only this family
     return Request(kind, flags, head + body)
 
 
 def _dump(channel: Netlink, family: socket.AddressFamily, wanted: bytes) -> list[bytes]:
-    """Return the original-direction tuple of each tracked flow that matches the filter."""
+    """Return the original-direction tuple of each matching flow; [] if the dump fails."""
     try:
         bodies = channel.ask(_make_request(family, _GET, DUMP, wanted))
-    except NetlinkError:  # no conntrack in this kernel: nothing to forget
+    except NetlinkError:  # no conntrack in this kernel: nothing to delete
         return []
     return [value for body in bodies for name, value in attributes(body, 4) if name == _TUPLE_ORIG]
 

@@ -40,7 +40,7 @@ def _read_from_proc(pid: int) -> list[ListeningSocket]:
     folder = Path(f"/proc/{pid}/net")
     sockets: list[ListeningSocket] = []
     for version in ("", "6"):
-        with suppress(OSError):  # the process has ended, or the kernel has no IPv6
+        with suppress(OSError):  # the process exited, or the kernel has no IPv6
             # Even for an empty table the kernel walks through the whole host's hash buckets.
             counts = (folder / f"sockstat{version}").read_text()
             if f"TCP{version}: inuse 0" not in counts:

@@ -2,8 +2,9 @@
 
 A `Netlink` is one socket in the network namespace of the thread that opens it, and stays there:
 open it under `namespaces.enter_netns` to work in a sandbox. Requests (built by `rtmessages`) are
-sent together and their answers collected: one system call each way for a whole endpoint. A refusal
-raises NetlinkError, an OSError with the kernel's errno and, where it gives one, its own words.
+sent together and their responses collected: one system call each way for a whole endpoint. A
+rejected request raises NetlinkError, an OSError with the kernel's errno and its extended error
+message, if any.
 
 Not thread-safe: one thread owns a socket.
 """
@@ -22,12 +23,12 @@ _SOL_NETLINK = 270
 _CAP_ACK, _EXT_ACK = 10, 11  # don't echo the request in errors; add error messages
 _GET_STRICT_CHK = 12
 _BUFFER_BYTES = 1 << 16
-_AT_ONCE = 100  # requests whose answers fit the socket's buffer
+_AT_ONCE = 100  # requests whose responses fit the socket's buffer
 DUMP_TRIES = 10  # after that, an interrupted dump is accepted as it is
 
 
 def ask_channel(channel: socket.socket, request: Request, sequence: int) -> list[bytes]:
-    """Send a request and return the bodies of its answers. Raises NetlinkError.
+    """Send a request and return the bodies of its responses. Raises NetlinkError.
 
     A dump is repeated if the kernel says that its table changed meanwhile.
     """
@@ -44,7 +45,7 @@ def ask_channel(channel: socket.socket, request: Request, sequence: int) -> list
 def _read_answers(
     channel: socket.socket, wanted: int, *, is_dump: bool
 ) -> tuple[list[bytes], bool]:
-    """Read the replies to the sequence number `wanted`, and whether a dump was interrupted."""
+    """Read the replies to `request_sequence`, and whether a dump was interrupted."""
     responses: list[bytes] = []
     is_interrupted = False
     while is_dump or not responses:
@@ -61,7 +62,7 @@ def _read_answers(
 
 
 class Netlink:
-    """One socket (of rtnetlink) in the namespace of the thread that made it."""
+    """A netlink socket (rtnetlink by default) in the creating thread's network namespace."""
 
     def __init__(self, protocol: int = socket.NETLINK_ROUTE) -> None:
         kind = socket.SOCK_RAW | socket.SOCK_CLOEXEC
@@ -100,7 +101,10 @@ class Netlink:
             raise failure
 
     def ask(self, request: Request) -> list[bytes]:
-        """Send a request and return the bodies of its answers: one, or as many as a dump has."""
+        """Send a request and return its response bodies (several for a dump).
+
+        Raises NetlinkError.
+        """
         self._sequence += 1
         return ask_channel(self._socket, request, self._sequence)
 
@@ -135,13 +139,16 @@ class Netlink:
         self.delete_links([name])
 
     def delete_links(self, names: Iterable[str]) -> None:
-        """Delete those of the links that exist, with one wait. Raises NetlinkError if one stays."""
+        """Delete the named links in one batch, skipping missing ones.
+
+        Raises NetlinkError if a link remains.
+        """
         indexes = {link.index for link in map(self.find_link, names) if link}
         try:
             if len(indexes) == 1:
                 self.execute(rtmessages.delete_link(*indexes))
             elif indexes:
-                group = secrets.randbits(31) | 1 << 30  # those of administrators are small numbers
+                group = secrets.randbits(31) | 1 << 30  # administrators use small group ids
                 self.execute(*rtmessages.delete_links(indexes, group))
         except NetlinkError:
             if any(map(self.find_link_at, indexes)):  # otherwise their namespace removed them
@@ -176,7 +183,7 @@ class Netlink:
         return [route for route in parsed if route]
 
     def claimed(self) -> list[rtroutes.Net]:
-        """Return all routing tables' IPv4 destinations but default routes and their halves."""
+        """Return the IPv4 destinations of all routing tables, except /0 and /1 default routes."""
         bodies = self.ask(rtroutes.get_routes(4))
         parsed = (rtroutes.parse_route(body, claims=True) for body in bodies)
         return [way.destination for way in parsed if way and way.destination.prefixlen > 1]

@@ -22,7 +22,7 @@ _INTERFACES = {"iifname": 6, "oifname": 7}  # NFT_META_*
 _KEYS = {number: name for name, number in _INTERFACES.items()}
 _NAME_BYTES = 16  # IFNAMSIZ
 
-Parts = tuple[tuple[str, Mapping[int, bytes]], ...]  # names of expressions, their attributes
+Parts = tuple[tuple[str, Mapping[int, bytes]], ...]  # each expression's name and attributes
 
 
 class Chain(NamedTuple):
@@ -49,7 +49,7 @@ class NftRule(Struct, frozen=True):
     handle: int
     parts: Parts
     comment: str = ""
-    # ("iifname" or "oifname", name) that it begins with; ("", "") for any other rule
+    # ("iifname" or "oifname", name) that the rule matches first; ("", "") for any other rule
     interface: tuple[str, str] = ("", "")
 
 
@@ -83,7 +83,7 @@ def list_rules(chain: Chain) -> list[NftRule]:
     return [rule for place, rule in read if place == (chain.table, chain.name)]
 
 
-@lru_cache(4096)  # hundreds of bridges have rules of ours: each change of one reads them all
+@lru_cache(4096)  # with hundreds of bridges, each change rereads all of their rules
 def _read_rule(data: bytes) -> tuple[tuple[str, str], NftRule]:
     """Parse a rule's message into (table, chain) and the rule."""
     entry = dict(attributes(data))

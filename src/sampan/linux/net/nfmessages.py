@@ -52,7 +52,7 @@ _BATCH = struct.pack(">BBH", 0, 0, SUBSYSTEM)
 _SOL_NETLINK = 270
 _ADD_MEMBERSHIP = 1
 _GROUP_NFTABLES = 7  # NFNLGRP_NFTABLES
-_NOTICES_BYTES = 64 << 20  # a bound, not a reservation: some hundred thousand elements at once
+_NOTICES_BYTES = 64 << 20  # a limit, not an allocation: fits some 100,000 elements
 _FORCED = {socket.SO_SNDBUF: 32, socket.SO_RCVBUF: 33}  # SO_SNDBUFFORCE, SO_RCVBUFFORCE
 _BUFFER_BYTES = 1 << 20
 _PATIENCE_S = 30  # the kernel may still be cleaning up an earlier transaction
@@ -133,8 +133,7 @@ def open_channel(buffer_bytes: int) -> socket.socket:
 
 
 def subscribe() -> socket.socket:
-    """Return a non-blocking socket that gets a notice of every change in the thread's network
-    namespace.
+    """Return a non-blocking socket that is notified of changes in the thread's network namespace.
 
     A transaction's notifications arrive all at once, so a small buffer would always lose some.
     """
@@ -167,7 +166,7 @@ def make_expression(name: str, *data: bytes) -> bytes:
     return nest(1, pack_text(1, name), nest(2, *data))
 
 
-_remembered = lru_cache(256)  # the rules of all containers have the same parts
+_remembered = lru_cache(256)  # the rules of all containers share the same expressions
 
 
 @_remembered

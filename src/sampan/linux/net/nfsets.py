@@ -27,21 +27,21 @@ IPV6 = AddressType(nf.FAMILIES["ip6"], 8, 16)
 _INTEGER = 4  # as nft(8) numbers its types
 _VERDICT = 0xFFFFFF00  # NFT_DATA_VERDICT
 _ANONYMOUS, _CONSTANT, _MAP = 1, 2, 8  # NFT_SET_*
-_HOST_ORDER, _NETWORK_ORDER = 1, 2  # notes for nft(8), which lists the table
+_HOST_ORDER, _NETWORK_ORDER = 1, 2  # user data that nft(8) needs to list the table
 _VERDICT_REGISTER = 0
 _GOTO = -4  # NFT_GOTO
 _BYTES = 4  # of numbers and verdicts
-_AT_ONCE = 500  # elements; an attribute has 64 KiB at most
+_AT_ONCE = 500  # an attribute holds at most 64 KiB
 
 
 def add_addresses(kind: AddressType, table: str, name: str, number: int) -> NftMessage:
-    """Return the message that adds a set of addresses, with the transaction's id `number`."""
+    """Return the message that adds an address set; `set_id` identifies it in the transaction."""
     notes = _pack_orders(_NETWORK_ORDER)
     return _make_set(kind, _pack_names(table, name), number, (kind.type, kind.size_bytes), notes)
 
 
 def add_verdicts(kind: AddressType, table: str, name: str, number: int) -> NftMessage:
-    """Return the message that adds a verdict map, with the transaction's id `number`."""
+    """Return the message that adds a verdict map; `set_id` identifies it in the transaction."""
     key = (kind.type, kind.size_bytes)
     data = (_VERDICT, _BYTES)
     notes = _pack_orders(_NETWORK_ORDER, 0)
@@ -72,10 +72,11 @@ def look_up(name: str, *, verdict: bool = False) -> bytes:
 def make_round_robin(
     kind: AddressType, table: str, addresses: Sequence[bytes], number: int
 ) -> tuple[list[NftMessage], bytes]:
-    """Return the messages for an anonymous map, and the expressions that load its addresses into
-    register 1 in turn.
+    """Return the messages for an anonymous map, and the expressions that select from it.
+
+    The expressions load the addresses into register 1, round-robin.
     """
-    name = "__map%d"  # the kernel numbers them; the rule finds its own by `number`
+    name = "__map%d"  # the kernel numbers them; the rule finds its map by `set_id`
     key = (_INTEGER, _BYTES)
     data = (kind.type, kind.size_bytes)
     words = _pack_orders(_HOST_ORDER, _NETWORK_ORDER)

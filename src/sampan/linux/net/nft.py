@@ -1,8 +1,8 @@
-"""nftables through libnftables: the language of nft(8), transactions, JSON answers, no process.
+"""nftables through libnftables: the language of nft(8), transactions, JSON output, no subprocess.
 
 One `Nft` is one library context with a netlink socket in the network namespace of the thread that
-makes it; like the library it is for one thread at a time. All commands of one `run` are one
-kernel transaction: they happen together or not at all.
+creates it; like the library it is for one thread at a time. All commands of one `run` are one
+kernel transaction: they are applied atomically.
 """
 
 import ctypes
@@ -77,7 +77,7 @@ class Nft:
 
     # Any: what nft lists is a JSON document of many shapes (libnftables-json(5))
     def list(self, what: str) -> list[dict[str, Any]]:
-        """Return the objects of `list <what>`, each a one-key dict such as {"rule": {...}}."""
+        """Return the objects of `list <target>`, each a one-key dict such as {"rule": {...}}."""
         output = self.run(f"list {what}")
         objects: list[dict[str, Any]] = json.loads(output)["nftables"] if output else []
         return [entry for entry in objects if "metainfo" not in entry]

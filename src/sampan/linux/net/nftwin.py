@@ -1,15 +1,15 @@
 """Run nftables commands without letting libnftables see other programs' tables.
 
 Before most commands libnftables reads the sets of all tables in its network namespace. That is slow
-beside thousands of foreign rules, and version 1.0 crashes on tables that 1.1 wrote. But it is the
+with thousands of foreign rules, and version 1.0 crashes on tables that 1.1 wrote. But it is the
 only compiler from nft's language to netlink messages, and it has no call that returns them.
 
 So the commands run twice:
 
     1. libnftables runs them in a private, empty network namespace: the twin. Only our own tables
        exist there.
-    2. The kernel reports each change in the twin with a notice, which has the format of the request
-       that makes this change. These notices are the compiled commands.
+    2. The kernel reports each change in the twin with a notification, which has the format of the
+       request that makes this change. These notifications are the compiled commands.
     3. We strip the twin's handles from them, and send them to the real namespace as one
        transaction.
 
@@ -27,13 +27,13 @@ from sampan.linux.net.nfmessages import NftMessage
 from sampan.linux.net.nft import Nft, RulesetRefused
 from sampan.linux.net.rtmessages import CREATE, NetlinkError, attr, attributes, split_messages
 
-# The attributes (NFTA_*) to keep of each kind of notice; the others are the twin's own handles
+# The attributes (NFTA_*) to keep of each notification type; the others are the twin's own handles
 _KEPT = {
-    nf.NEW_TABLE: {1, 2, 6},  # name, flags, notes
+    nf.NEW_TABLE: {1, 2, 6},  # name, flags, user data
     nf.DELETE_TABLE: {1},
-    nf.NEW_CHAIN: {1, 3, 4, 5, 7, 10, 12},  # table, name, hook, policy, type, flags, notes
-    nf.NEW_RULE: {1, 2, 4, 5, 7},  # table, chain, expressions, compat, notes
-    # table, name, flags, key, data, policy, description, timeouts, notes, objects, statements
+    nf.NEW_CHAIN: {1, 3, 4, 5, 7, 10, 12},  # table, name, hook, policy, type, flags, user data
+    nf.NEW_RULE: {1, 2, 4, 5, 7},  # table, chain, expressions, compat, user data
+    # table, name, flags, key, data, policy, description, timeouts, user data, objects, statements
     nf.NEW_SET: {1, 2, 3, 4, 5, 6, 7, 8, 9, 11, 12, 13, 15, 17, 18},
     nf.NEW_ELEMENTS: {1, 2, 3},
     nf.DELETE_ELEMENTS: {1, 2, 3},
@@ -76,7 +76,7 @@ class NftTwin:
         ]
 
     def _read_notices(self) -> Iterator[tuple[int, bytes]]:
-        """Yield type and body of the notices that the last commands caused in the twin."""
+        """Yield type and body of the notifications that the last commands caused in the twin."""
         while True:
             try:
                 data = self._notices.recv(1 << 20)
@@ -89,7 +89,7 @@ class NftTwin:
 
 
 def _make_requests(kind: int, body: bytes) -> Iterator[NftMessage]:
-    """Yield the messages that repeat the change which a notice reports."""
+    """Yield the messages that repeat the change that a notification reports."""
     if kind not in _KEPT:  # objects deleted with their table, and the end of the transaction
         return
     family = body[0]
@@ -97,7 +97,7 @@ def _make_requests(kind: int, body: bytes) -> Iterator[NftMessage]:
     kept = b"".join(
         attr(*attribute) for attribute in attributes(data) if attribute[0] in _KEPT[kind]
     )
-    if kind == nf.DELETE_TABLE:  # right whether the table is there or not
+    if kind == nf.DELETE_TABLE:  # add it first, so that deleting a missing table succeeds
         yield NftMessage(nf.NEW_TABLE, family, kept, CREATE)
         yield NftMessage(kind, family, kept)
     elif kind == nf.DELETE_ELEMENTS:

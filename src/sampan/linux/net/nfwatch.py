@@ -1,9 +1,9 @@
-"""Notices of changes to the nftables ruleset, through the kernel's multicast group.
+"""Watch the nftables ruleset for changes, through the kernel's multicast group.
 
-A `RulesetWatch` is a non-blocking socket: wait until `fileno()` is readable, then `drain` says
-what others changed since. Transactions of the thread named by `own_thread` are left out: a notice
-carries the id of the thread that committed it. That is its id in the machine's first PID namespace;
-in a container, where nothing tells that id, the watch learns it from a transaction of its own.
+A `RulesetWatch` is a non-blocking socket: wait until `fileno()` is readable, then `drain` returns
+what others have changed. Transactions of the thread `own_thread` are ignored: a notification
+carries the id of the committing thread, as seen from the host's initial PID namespace. In a
+container that id is unknown, so the watch learns it from a probe transaction.
 
 Message types are from <linux/netfilter/nf_tables.h>.
 """
@@ -38,8 +38,9 @@ class RulesetChange(Struct, frozen=True):
 
 
 class RulesetWatch:
-    """A subscription to the ruleset of the creating thread's network namespace. It ignores the
-    changes of `own_thread`.
+    """A subscription to the ruleset of the creating thread's network namespace.
+
+    It ignores the changes of `own_thread`.
     """
 
     def __init__(self, own_thread: int) -> None:
@@ -64,7 +65,7 @@ class RulesetWatch:
         name = f"probe_{secrets.token_hex(8)}"
         nf.commit([add_table("ip", name), delete_table("ip", name)])
         tables: set[str] = set()
-        while True:  # the kernel has queued the notices before `run` returned
+        while True:  # the kernel has queued the notifications before `commit` returned
             for kind, attribute_map in _split_notices(self._socket.recv(_BUFFER_BYTES)):
                 if kind != _NEWGEN:
                     tables.add(nf.read_text(attribute_map, _TABLE_NAME))
@@ -108,7 +109,7 @@ def _is_first_namespace() -> bool:
 
 
 def _read_author(attribute_map: dict[int, bytes]) -> int:
-    """Return the pid that changed the ruleset, from a notice's attributes, or 0."""
+    """Return the pid that changed the ruleset, from a notification's attributes, or 0."""
     return int.from_bytes(attribute_map.get(_GEN_PROC_PID, b""))
 
 

@@ -1,8 +1,8 @@
 """Let new connections wait in the kernel, while another program replaces its listener.
 
 Listeners of one user that share an address (SO_REUSEPORT) form a group. A socket of ours joins it
-as the second member, takes all new connections, and accepts none. When it closes, also with a
-killed process, the kernel moves them to the members that are left (Linux 5.14).
+as the second member, takes all new connections, and accepts none. When it closes, even because its
+process was killed, the kernel moves them to the members that are left (Linux 5.14).
 
 socket(7); `tcp_migrate_req` in the kernel's Documentation/networking/ip-sysctl.rst.
 """

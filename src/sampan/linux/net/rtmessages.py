@@ -67,7 +67,7 @@ class NetlinkLink(Struct, frozen=True):
 
 
 class Veth(Struct, frozen=True):
-    """A pair: `name` here, in the bridge `master`; `peer` in the namespace `peer_netns`."""
+    """A veth pair: `name` in the bridge `master`; `peer` in the namespace `peer_netns`."""
 
     name: str
     master: int
@@ -165,8 +165,8 @@ def set_up(index: int, *, up: bool = True) -> Request:
 
 
 def set_ipv4_setting(index: int, number: int, value: int) -> Request:
-    """Return the request that sets a value of net/ipv4/conf/<interface>; /proc/sys is slower with
-    many namespaces.
+    """Return the request that sets a value of net/ipv4/conf/<interface>. This is faster than
+    /proc/sys on a host with many namespaces.
     """
     conf = nest(socket.AF_INET, nest(_INET_CONF, u32(number, value)))
     body = _pack_link(index=index) + nest(_IFLA_AF_SPEC, conf)
@@ -190,7 +190,7 @@ def set_bridge_port(name: str, *, hairpin: bool, isolated: bool = False) -> Requ
 def create_bridge(name: str, *, mac: str = "", mtu: int = 0, snooping: bool = True) -> Request:
     """Return the request for a bridge that is up. With `mac`, its address doesn't follow its ports.
 
-    With `snooping` the bridge learns who listens to which multicast group.
+    With `snooping` the bridge tracks the members of multicast groups (IGMP snooping).
     """
     body = _pack_link(name, up=True, mtu=mtu) + (attr(_IFLA_ADDRESS, pack_mac(mac)) if mac else b"")
     return _create_link("bridge", body, *(() if snooping else [attr(_BR_MCAST_SNOOPING, b"\0")]))
@@ -203,7 +203,7 @@ def create_plain(kind: str, name: str, *, netns: int | None = None, mtu: int = 0
 
 
 def create_veth(veth: Veth) -> Request:
-    """Return the request for a veth pair: the near end up and in its bridge, the far end down."""
+    """Return the request for a veth pair: the host end up and in its bridge, the peer down."""
     peer = _pack_link(veth.peer, mtu=veth.mtu) + attr(_IFLA_ADDRESS, pack_mac(veth.peer_mac))
     peer += u32(_IFLA_NET_NS_FD, veth.peer_netns)
     body = _pack_link(veth.name, up=True, mtu=veth.mtu) + u32(_IFLA_MASTER, veth.master)
@@ -238,7 +238,7 @@ def create_ipvlan(link: ChildLink, mode: str = "l2", flag: str = "bridge") -> Re
 
 
 def create_vlan(name: str, parent: int, number: int) -> Request:
-    """Return the request for the interface of VLAN `number` on `parent`. The link is up."""
+    """Return the request for the interface of VLAN `vlan_id` on `parent`. The link is up."""
     body = _pack_link(name, up=True) + u32(_IFLA_LINK, parent)
     return _create_link("vlan", body, attr(_VLAN_ID, struct.pack("=H", number)))
 
@@ -257,8 +257,9 @@ def delete_link(index: int) -> Request:
 
 
 def delete_links(indexes: Iterable[int], group: int) -> list[Request]:
-    """Return the requests that delete links together, so that the kernel waits once. No link may
-    have `group`.
+    """Return the requests that delete links in one batch, so that the kernel waits only once.
+
+    `group` must be an unused interface group: all of its links are deleted.
     """
     number = u32(_IFLA_GROUP, group)
     joining = [Request(_SETLINK, ACK, _pack_link(index=index) + number) for index in indexes]

@@ -49,7 +49,9 @@ _NDMSG = struct.Struct("=BxHiHBB")
 
 
 class Vxlan(Struct, frozen=True):
-    """A VXLAN device with the tunnel end `local`, in the bridge with the index `bridge`."""
+    """A VXLAN device with the tunnel endpoint (VTEP) `local`, in the bridge with the index
+    `bridge`.
+    """
 
     name: str
     vni: int
@@ -95,13 +97,13 @@ def drop_neighbour(index: int, address: str) -> Request:
 
 
 def set_tunnel(index: int, mac: str, end: str) -> Request:
-    """Return the request that sends frames for `mac` to the tunnel end `end`."""
+    """Return the request that sends frames for `mac` to the tunnel endpoint `vtep`."""
     body = _pack_entry(_AF_BRIDGE, index, _NTF_SELF, end, mac)
     return Request(_NEWNEIGH, ACK | CREATE | REPLACE, body)
 
 
 def drop_tunnel(index: int, mac: str, end: str) -> Request:
-    """Build the request that deletes the VXLAN forwarding entry from `mac` to the host `end`."""
+    """Build the request that deletes the VXLAN forwarding entry from `mac` to `vtep`."""
     return Request(_DELNEIGH, ACK, _pack_entry(_AF_BRIDGE, index, _NTF_SELF, end, mac))
 
 
@@ -124,13 +126,13 @@ def _dump(netlink: Netlink, family: int, index: int) -> Iterator[tuple[str, str]
 
 
 def list_neighbours(netlink: Netlink, index: int, *, six: bool = False) -> dict[str, str]:
-    """Return the MACs of a device's permanent neighbours by address; with `six`, IPv6 ones too."""
+    """Return the MACs of a device's permanent neighbours by address; IPv6 ones are optional."""
     neighbours = dict(_dump(netlink, socket.AF_INET, index))
     return neighbours | dict(_dump(netlink, socket.AF_INET6, index)) if six else neighbours
 
 
 def list_tunnels(netlink: Netlink, index: int) -> dict[str, str]:
-    """Return a VXLAN device's tunnel ends by MAC."""
+    """Return a VXLAN device's remote tunnel endpoints (VTEPs) by MAC."""
     return {mac: end for end, mac in _dump(netlink, _AF_BRIDGE, index)}
 
 

@@ -55,6 +55,7 @@ _FRA_PRIORITY = 6
 _FRA_FWMARK = 10
 _FRA_TABLE = 15
 _FRA_FWMASK = 16
+# Lower than the main table's rule (32766), so it is evaluated first.
 _BEFORE_MAIN = 32000
 _RT_TABLE_MAIN = 254
 _RTPROT_BOOT = 3
@@ -74,7 +75,7 @@ _RTMSG = struct.Struct("=BBBBBBBBI")
 class KernelRoute(Struct, frozen=True):
     destination: Net
     gateway: Address | None
-    index: int  # of the interface
+    index: int  # the interface's index
 
 
 def _choose_family(version: int) -> int:
@@ -113,8 +114,9 @@ def _pack_route(
 
 
 def replace_default_route(gateway: Address, index: int, table: int = 0) -> Request:
-    """Return the request that sets the default route of `table` (0: main). An unspecified gateway
-    means on-link.
+    """Return the request that sets the default route of `table` (0: main).
+
+    An unspecified gateway means on-link.
     """
     way = None if gateway.is_unspecified else gateway
     body = _pack_route(None, way, index, gateway.version)
@@ -133,7 +135,7 @@ def add_mark_rule(mark: int, table: int) -> Request:
 
 def delete_default_route(version: int) -> Request:
     body = bytearray(_pack_route(None, None, 0, version))
-    body[6] = 255  # RT_SCOPE_NOWHERE: whatever its scope is
+    body[6] = 255  # RT_SCOPE_NOWHERE: matches any scope
     return Request(_DELROUTE, ACK, bytes(body))
 
 
@@ -168,7 +170,7 @@ def parse_address(body: bytes) -> tuple[int, Interface] | None:
 def parse_route(body: bytes, *, claims: bool = False) -> KernelRoute | None:
     """Return the route in a message; None unless it is a unicast route of the main table.
 
-    With `claims`, any route that marks addresses as used counts, including other tables (policy
+    With `any_in_use`, any route that marks addresses as used counts, including other tables (policy
     routing, VPNs) and blackhole, unreachable and prohibit routes.
     """
     family, length, _, _, table, _, _, kind, _ = _RTMSG.unpack_from(body)

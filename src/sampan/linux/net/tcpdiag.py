@@ -23,16 +23,16 @@ _DESTROY = 21
 _ESTABLISHED = 1
 _LISTEN = 10
 _UNSETTLED = sum(1 << state for state in (3, 4, 8, 9))  # SYN_RECV, FIN_WAIT1, CLOSE_WAIT, LAST_ACK
-_RETRANSMISSION = 1  # which timer runs
+_RETRANSMISSION = 1  # idiag_timer of the retransmission timer
 _ANY_STATE = 0xFFFFFFFF
 _REQUEST = struct.Struct("=BBBxI")  # family, protocol, extensions, states; a socket's id follows
 _ID_BYTES = 48
 _PORTS = struct.Struct(">HH")
 _HEAD = struct.Struct("=BBBB")  # family, state, timer, retransmissions; a socket's id follows
 _MESSAGE_BYTES, _INFO = 72, 2  # struct inet_diag_msg; INET_DIAG_INFO, also the bit that asks for it
-_OWNER = struct.Struct("=64xII")  # of struct inet_diag_msg: the uid and the inode
+_OWNER = struct.Struct("=64xII")  # uid and inode in struct inet_diag_msg
 _V6_ONLY = 11  # INET_DIAG_SKV6ONLY
-# Of struct tcp_info: ms since data was sent and received; bytes acknowledged, received and unsent.
+# struct tcp_info: ms since the last send and receive; bytes acknowledged, received and unsent.
 _TRAFFIC = struct.Struct("=44xI4xI64xQQ8xI")
 
 
@@ -76,7 +76,8 @@ def list_established(
 ) -> list[TcpConnection]:
     """Return the established connections with these ports (0: any). Raises NetlinkError.
 
-    `unsettled` adds those in a handshake, and the half-closed ones that may have more to send.
+    `include_transitional` adds connections in a handshake, and half-closed ones that may still
+    send.
     """
     states = 1 << _ESTABLISHED | _UNSETTLED * unsettled
     return list(map(_parse_connection, _dump(states, local_port, remote_port)))

@@ -1,4 +1,4 @@
-"""WireGuard devices: made by rtnetlink, given their keys and peers by generic netlink.
+"""WireGuard devices: created through rtnetlink, configured through generic netlink.
 
 A device's socket stays in the namespace that created the device, so the device itself can be in a
 namespace without other egress. Constants are from <linux/wireguard.h> and <linux/genetlink.h>.
@@ -33,7 +33,7 @@ _GET_FAMILY = 3
 _FAMILY_ID = 1
 _FAMILY_NAME = 2
 _SET_DEVICE = 1
-_GENERIC = struct.Struct("=BBH")  # command, version, nothing
+_GENERIC = struct.Struct("=BBH")  # command, version, reserved
 _IFNAME = 2
 _PRIVATE_KEY = 3
 _FLAGS = 5
@@ -85,8 +85,9 @@ def configure(
     gone: Iterable[bytes] = (),
     afresh: bool = False,
 ) -> None:
-    """Set a device's key, port and peers, and remove the peers with the keys `gone`; with `afresh`,
-    all unnamed peers.
+    """Set a device's key and port, add or update `peers`, and remove those with `removed_keys`.
+
+    With `replace_peers`, all existing peers are removed first. Not atomic. Raises NetlinkError.
     """
     nested = [_pack_peer(peer) for peer in peers]
     nested += [nest(0, attr(_PEER_KEY, peer_key) + u32(_PEER_FLAGS, _REMOVE)) for peer_key in gone]
@@ -99,7 +100,7 @@ def configure(
         own = attr(_PRIVATE_KEY, key) + attr(_LISTEN_PORT, struct.pack("=H", port))
         own += u32(_FLAGS, _REPLACE_PEERS) if afresh else b""
         netlink.execute(Request(family, ACK, body + own))
-        for peer in nested:  # a message has room for some dozens only
+        for peer in nested:  # one message fits only a few dozen peers
             netlink.execute(Request(family, ACK, body + nest(_PEERS, peer)))
 
 

@@ -36,9 +36,9 @@ class NatRule(Struct, frozen=True):
 
 
 def add_translations(table: str, rules: Sequence[NatRule]) -> None:
-    """Append rules to chains of an IPv4 table, all or none, in the thread's network namespace.
+    """Atomically append rules to chains of an IPv4 table in the thread's network namespace.
 
-    Raises OSError: without the module (ENOENT, EOPNOTSUPP) too.
+    Raises OSError on failure; ENOENT or EOPNOTSUPP if the nft_compat module is missing.
     """
     nf.commit([_make_rule(table, rule) for rule in rules])
 
@@ -58,7 +58,7 @@ def _make_rule(table: str, rule: NatRule) -> nf.NftMessage:
         _pack_extension("match", rule.proto, 0, _pack_ports(rule, destination=destination)),
         nf.make_expression("counter"),
         _pack_extension("target", rule.target, 2 if destination else 0, _pack_range(rule)),
-        more=nest(5, nf.be32(1, proto), nf.be32(2, 0)),  # the extensions check themselves by it
+        more=nest(5, nf.be32(1, proto), nf.be32(2, 0)),  # NFTA_RULE_COMPAT, for the extensions
     )
 
 
