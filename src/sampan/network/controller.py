@@ -54,7 +54,7 @@ log = logging.getLogger(__name__)
 
 
 class Sandbox(Struct):
-    """One container's networking; it has a namespace of ours only if `path` is there."""
+    """One container's networking; it has its own namespace only if `path` exists."""
 
     path: Path
     endpoints: dict[str, SandboxEndpoint] = field(default_factory=dict)  # by network id
@@ -124,7 +124,10 @@ class SandboxController:
         return network
 
     def remove_unused(self, identifiers: Iterable[str]) -> list[LocalNetwork]:
-        """Remove those of the networks that have no container, and return them."""
+        """Remove and return the networks with these ids that have no containers.
+
+        Unknown and predefined networks are skipped.
+        """
         known = [network for identifier in identifiers if (network := self._table.find(identifier))]
         free = [
             network
@@ -146,7 +149,7 @@ class SandboxController:
         return path
 
     def destroy(self, container_id: str) -> None:
-        """Withdraw ports, names and addresses, drop the namespace. Idempotent."""
+        """Release the ports, names and addresses, and remove the namespace. Idempotent."""
         netns = self._sandboxes.pop(container_id, None)
         with ExitStack() as steps:  # all steps run, in reverse order, even if one fails
             steps.callback(self._vips.forget, container_id)
@@ -157,7 +160,7 @@ class SandboxController:
             steps.callback(self._publisher.withdraw, container_id)
 
     def _release(self, path: Path, endpoint: SandboxEndpoint) -> None:
-        """Remove the endpoint's DNS names and free its addresses, before its sandbox goes."""
+        """Remove the endpoint's DNS names and free its addresses, before its sandbox is removed."""
         self._names.remove(endpoint)
         self._attachments.abandon(path, endpoint)
         self.permanent.refresh(endpoint.network_id)
@@ -188,7 +191,7 @@ class SandboxController:
     ) -> SandboxEndpoint:
         """Connect the container to a network; undo everything if one step fails.
 
-        With `is_noted`, the next daemon reverts the connection unless `settle` was called.
+        With `record_pending`, the next daemon reverts it unless `clear_pending` was called.
 
         Raises Denied if the container is already connected, and NoPlace for an overlay request
         without an address, which only the swarm can allocate.
@@ -265,13 +268,13 @@ class SandboxController:
         self._publisher.redirect(container_id, target)
 
     def announce_leave(self, container_id: str, network_id: str) -> None:
-        """Note on disk that the endpoint is leaving, for the next daemon to finish."""
+        """Record on disk that the endpoint is being removed, so that the next daemon can finish."""
         netns = self._sandboxes.get(container_id)
         if netns is not None and network_id in netns.endpoints:
             self._unsettled.note(container_id, netns.endpoints[network_id])
 
     def settle(self, container_id: str) -> None:
-        """Remove the note of a changing endpoint, once the container's record is current."""
+        """Delete the pending-endpoint record; call it once the container's record is up to date."""
         self._unsettled.settle(container_id)
 
     def leave(self, container_id: str, network_id: str) -> SandboxEndpoint:
@@ -317,7 +320,7 @@ class SandboxController:
         netns.view = View(networks, links, outward, self._list_host_names(netns))
 
     def _list_host_names(self, netns: Sandbox) -> dict[str, tuple[str, ...]]:
-        """Return the host's names with its addresses in the container's first bridge."""
+        """Return the DNS names of the host, with its addresses on the container's first bridge."""
         for endpoint in netns.endpoints.values():
             network = self._table.get(endpoint.network_id)
             if network.driver == BRIDGE:
@@ -344,16 +347,15 @@ class SandboxController:
     def publish(
         self, container_id: str, requests: Sequence[PortRequest]
     ) -> tuple[PublishedPort, ...]:
-        """Publish ports towards the container's bridge addresses; return none if it has no bridge
-        that leads outside.
-        """
+        """Publish ports to the container's bridge addresses; return () if no bridge has egress."""
         netns = self._sandboxes[container_id]
         if not any(target := self._choose_ports_target(netns)):
             return ()
         return self._publisher.publish(container_id, target, requests, self._get_host_ip(netns))
 
     def _get_host_ip(self, netns: Sandbox) -> str:
-        """Return the host's address for ports that name none, by the network that leads outside."""
+        """Return the default host IP for published ports, from the gateway network or the daemon.
+        """
         outward = endpoints.find_gateway_endpoint(netns.endpoints.values())
         options = self._table.get(outward.network_id).options if outward else {}
         return options.get(OPTION_HOST_IP) or self._settings.host_ip
@@ -365,8 +367,10 @@ class SandboxController:
         changed: Mapping[str, SandboxEndpoint],
         requests: Sequence[PortRequest],
     ) -> tuple[PublishedPort, ...]:
-        """Move published ports from one container to another, and give the endpoints of both the
-        names and virtual addresses of `changed` (by endpoint id). Return the heir's ports.
+        """Move published ports from `source` to `successor`, and return the successor's ports.
+
+        Also replaces the endpoints of both containers with those in `changed` (by endpoint id),
+        which updates their names and virtual addresses.
         """
         netns = self._sandboxes[heir]
         ports = tuple[PublishedPort, ...]()
@@ -393,7 +397,7 @@ class SandboxController:
     ) -> None:
         """Re-register a running container. Raises NotFound if its namespace is gone.
 
-        A network that is gone, or couldn't be set up, is left out.
+        A network that is gone, or couldn't be set up, is skipped.
         """
         path = self.sandbox_path(container_id)
         if any(end.interface for end in restored) and not namespaces.is_netns(path):
@@ -414,7 +418,7 @@ class SandboxController:
         self._publisher.restore(container_id, self._choose_ports_target(netns), ports)
 
     def _undo_unsettled(self, container_id: str, netns: Sandbox) -> SandboxEndpoint | None:
-        """Remove and return an endpoint that a killed daemon noted but never recorded."""
+        """Remove and return an endpoint that a killed daemon left pending."""
         endpoint = self._unsettled.find(container_id)
         present = list(netns.endpoints.values())
         if endpoint is None or any(

@@ -75,7 +75,7 @@ def _check_address(network: LocalNetwork, text: str) -> list[str]:
         return [f"invalid IP address: {text}"]
     if not network.user_defined:
         return ["user-specified IP address is supported on user-defined networks only"]
-    # an IPv6 subnet without IPv6 is kept and shown, and so is an address in it
+    # if IPv6 is disabled, an IPv6 subnet is still stored and shown, and so is an address in it
     if not any(address in ip_network(pool.subnet) for pool in network.pools):
         return [f"no configured subnet contains IP address {text}"]
     return []

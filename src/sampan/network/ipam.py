@@ -22,7 +22,7 @@ Net = IPv4Network | IPv6Network
 
 REST_S = 2.0
 
-_MOST = 2**64 - 1  # of a count that clients can read
+_MOST = 2**64 - 1  # the largest count that API clients can decode
 
 
 class AddressInUse(Denied):
@@ -43,7 +43,7 @@ class _Release(NamedTuple):
 
 
 class SubnetAllocator:
-    """The addresses of one subnet. `ip_range` narrows what is handed out, not what is claimed."""
+    """The addresses of one subnet. `ip_range` restricts `allocate`, but not `reserve`."""
 
     def __init__(
         self,
@@ -87,7 +87,7 @@ class SubnetAllocator:
         return base + (number - int(base))
 
     def count_addresses(self) -> tuple[int, int]:
-        """Return how many addresses are taken, and how many can still be handed out."""
+        """Return how many addresses are taken, and how many can still be allocated."""
         taken = self._used | self._never
         size = self._range.stop - self._range.start  # may be too much for len()
         free = size - sum(number in self._range for number in taken)
@@ -155,7 +155,7 @@ def _measure_span(subnet: Net) -> tuple[int, int, int]:
 
 
 def _find_first_gap(whole: Net, length: int, taken: Sequence[tuple[int, int]]) -> Net | None:
-    """Return the first subnet of this length in `whole` outside the sorted ranges `taken`."""
+    """Return the first subnet of this length in the pool outside the sorted ranges `used`."""
     size = 1 << (whole.max_prefixlen - length)
     _, start, end = _measure_span(whole)
     for first, last in taken:
@@ -174,7 +174,7 @@ def find_first_address(subnet: Net, ip_range: Net | None) -> Address:
 
 
 def parse_block(text: str) -> Net:
-    """Parse a subnet in the notation `10.0.0.0/24` alone, without masks. Raises ValueError."""
+    """Parse a subnet in CIDR notation (`10.0.0.0/24`), not with a netmask. Raises ValueError."""
     address, _, length = text.partition("/")
     if not (length.isascii() and length.isdecimal()):
         raise ValueError(f"no CIDR block: {text}")
@@ -203,7 +203,7 @@ def check_pool(pool: Pool, *, ipv6: bool) -> list[str]:
 
 
 def _check_range(text: str, subnet: Net) -> list[str]:
-    """Return the reasons why `text` is no valid IP range of the subnet; "" is valid."""
+    """Return the reasons why `text` is not a valid IP range of the subnet; "" is valid."""
     if not text:
         return []
     try:
@@ -222,7 +222,7 @@ def _check_range(text: str, subnet: Net) -> list[str]:
 
 
 def _check_inside(what: str, text: str, subnet: Net, *, called: str = "") -> list[str]:
-    """Return the reasons why the address `text` isn't in the subnet, naming it `what`."""
+    """Return the reasons why the address `text` isn't in the subnet, naming it `label`."""
     if not text:
         return []
     what = f"{what} {called or text}"
@@ -260,10 +260,10 @@ class NetworkAddresses:
         self._pools.pop(network_id, None)
 
     def take(self, network_id: str, version: int, wanted: str = "", *, owner: str = "") -> str:
-        """Return an address with its prefix length ("10.0.0.2/24"), or "" if there is no such pool.
+        """Allocate the `requested` or a free address, and return it as "10.0.0.2/24".
 
-        Without `wanted` that's the address which the container `owner` had last, if it is free.
-        Raises AddressInUse or PoolExhausted.
+        Returns "" if the network has no matching pool. Prefers the address that the container
+        `owner` had last. Raises AddressInUse or PoolExhausted.
         """
         pools = [pool for pool in self._pools[network_id] if pool.subnet.version == version]
         for pool in pools:

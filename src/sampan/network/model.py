@@ -1,7 +1,7 @@
 """The records of networking: requests, networks, endpoints and ports.
 
 Everything here is an immutable record of strings and numbers that goes into documents and views
-as it is; addresses are text in their usual form, "" stands for none. The code that calculates with
+as it is; addresses are text in their usual form, and "" means unset. The code that calculates with
 addresses parses them where it does so (`ipam`, `controller`).
 """
 
@@ -87,32 +87,32 @@ class NetworkSettings(Struct, frozen=True):
     netns_root: Path  # one mount per sandbox, named by the container's id
     bridge_name: str = "sampan0"  # "none": no default bridge network
     table_name: str = "sampan"
-    bip: str = ""  # address/prefix of the default bridge; "": chosen from the pools
+    bip: str = ""  # address/prefix of the default bridge; "": allocated from the pools
     ipv6: bool = False  # on the default bridge
-    fixed_cidr: str = ""  # what containers of the default bridge get addresses from; "": all of it
-    default_gateway: str = ""  # of containers of the default bridge; "": the bridge
+    fixed_cidr: str = ""  # allocation range of the default bridge; "": its whole subnet
+    default_gateway: str = ""  # for containers on the default bridge; "": the bridge
     fixed_cidr_v6: str = ""  # IPv6 subnet of the default bridge; "": chosen
-    host_gateway_ips: tuple[str, ...] = ()  # for "host-gateway" in place of the bridge's own
+    host_gateway_ips: tuple[str, ...] = ()  # "host-gateway" addresses; default: the bridge's
     default_address_pools: tuple[tuple[str, int], ...] = DEFAULT_ADDRESS_POOLS
     veth_prefix: str = "veth"
-    overlay_prefix: str = "ov"  # of bridges and tunnels of overlay networks
+    overlay_prefix: str = "ov"  # name prefix of overlay bridges and tunnels
     topology_path: Path | None = None  # stores the last swarm topology; None: not stored
     ip_forward: bool = True  # switch forwarding on if it is off
-    ip_forward_no_drop: bool = False  # and leave it open between the host's other networks
+    ip_forward_no_drop: bool = False  # don't set the forward policy to drop
     icc: bool = True
     masquerade: bool = True
     host_ip: str = "0.0.0.0"
-    mtu: int = 0  # 0: the kernel's
+    mtu: int = 0  # 0: the kernel's default
     rules: bool = True  # False: write no firewall rules, for either IP version
     rules6: bool = True  # write IPv6 firewall rules
     gated: bool = False  # the host's input rules decide on connections to published ports
     relay: bool = True  # proxy published ports where no rules are written
     names: NameSettings = NameSettings()
-    own_netns: Path | None = None  # of a rootless engine: its bridges are there, not on the host
-    # Written into each new sandbox, where that's allowed. In LXC, AppArmor keeps OCI runtimes from
-    # it: they open /proc in a way that it takes for /sys (runc#4968).
+    own_netns: Path | None = None  # the namespace of a rootless engine's bridges
+    # Written into each new sandbox, where that's allowed. In LXC, AppArmor blocks OCI runtimes from
+    # doing it: it mistakes their access to /proc for /sys (runc#4968).
     sysctls: Mapping[str, str] = field(default_factory=dict)
-    # by driver: what new networks have unless the request says otherwise
+    # default options of new networks, by driver
     default_options: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
 
     @property
@@ -178,8 +178,8 @@ class LocalNetwork(Struct, frozen=True):
     ipam_driver: str = "default"
     ipam_options: Mapping[str, str] | None = None  # inspect tells none from an empty table
     bridge_name: str = ""  # the bridge, or the parent of a macvlan or ipvlan network
-    adopted: bool = False  # the bridge (or parent) was there before us: never removed
-    config_only: bool = False  # nothing but settings for others: see `templates`
+    adopted: bool = False  # the bridge (or parent) existed before the network; never removed
+    config_only: bool = False  # only a configuration for other networks: see `templates`
     config_from: str = ""
 
     @property
@@ -222,8 +222,9 @@ class LocalNetwork(Struct, frozen=True):
 
     @property
     def is_sealed_copy(self) -> bool:
-        """True for the restore test's copy of a network. The host has no address or route there,
-        so it may have its original's subnet.
+        """True for the restore test's copy of a network.
+
+        The host has no address or route there, so the copy may reuse the original's subnet.
         """
         is_sealed = self.internal and self.is_host_isolated(4) and self.is_host_isolated(6)
         return is_sealed and BACKUP_TRIAL in self.labels
@@ -234,8 +235,8 @@ class LocalNetwork(Struct, frozen=True):
         return self.driver == BRIDGE and (inhibited or self.is_host_isolated(version))
 
     def needs_gateway(self, version: int) -> bool:
-        """Return whether an address is set aside for a gateway when the user named none."""
-        if self.on_parent:  # it is a machine outside: only the user can know it
+        """Return whether an address is reserved for a gateway if the user specified none."""
+        if self.on_parent:  # the gateway is an external router that only the user knows
             return False
         unused = self.internal and self.is_host_unaddressed(version)
         return not (unused or self.is_host_isolated(version))
@@ -262,11 +263,11 @@ class EndpointRequest(Struct, frozen=True):
     mac: str = ""
     driver_opts: Mapping[str, str] = field(default_factory=dict)
     gw_priority: int = 0
-    links: tuple[tuple[str, str], ...] = ()  # (container's name, alias): names for this one only
+    links: tuple[tuple[str, str], ...] = ()  # (container name, alias), for this container only
     hostname: str = ""  # one more name, if it isn't the container's or its short id
     link_local: tuple[str, ...] = ()  # further addresses of the interface
     with_ipv6: bool = True  # False: the container has it switched off
-    may_share_mac: bool = False  # the first release let neighbours have the same
+    may_share_mac: bool = False  # Sampan's first release allowed duplicate MACs
 
 
 class SandboxEndpoint(Struct, frozen=True):
@@ -305,7 +306,7 @@ class PortRequest(Struct, frozen=True):
     host_port: int = 0  # 0: choose from the ephemeral range
     host_port_end: int = 0  # last of a range to choose from; 0: just host_port
     relayed: bool = False  # served by the userland proxy instead of a NAT rule
-    is_slot: bool = False  # a successor keeps the port of the range, whatever it listens on
+    is_slot: bool = False  # a successor keeps this host port, whatever its container port
 
 
 class PublishedPort(Struct, frozen=True):

@@ -48,8 +48,9 @@ class NetworkTable:
         return self._networks.get(identifier)
 
     def get(self, text: str) -> LocalNetwork:
-        """Return the network with this id, name or unique id prefix, tried in this order. Raises
-        NoSuchNetwork, Conflict.
+        """Return the network with this id, name or unique id prefix, tried in this order.
+
+        Raises NoSuchNetwork, or Conflict if the prefix is ambiguous.
         """
         network = self._networks.get(text) or self.find_name(text)
         if network:
@@ -79,7 +80,7 @@ class NetworkTable:
         }
 
     def subnets(self, *, without: str = "") -> list[Net]:
-        """Return the subnets in use by all networks but the one with the id `without`."""
+        """Return the subnets in use by all networks except `exclude_id`."""
         return [
             ip_network(pool.subnet)
             for network in self._networks.values()

@@ -1,4 +1,4 @@
-"""Driver options of a request to create a network: checked, in Docker's words. Pure.
+"""Validate the driver options of a new network, with Docker's error messages. Pure.
 
 Options that a driver doesn't know are kept and ignored, as Docker does.
 """
@@ -33,11 +33,11 @@ from sampan.network.model import (
     parse_address,
 )
 
-# It stands in quotes in the text of rules, where * (and + with iptables) means any name
+# The name is quoted in firewall rules, where * (and + with iptables) is a wildcard
 _INTERFACE_NAME = re.compile(r"(?!\.{1,2}$)[!-~]{1,15}")
 _SPECIAL = frozenset('/:"\\*+')
 _PREFIX = re.compile(r"[^\s/:%]{1,11}")  # leaves room for a number
-_LEAST_MTU, _MOST_MTU = 68, 65535  # of an Ethernet interface; 0: as usual
+_LEAST_MTU, _MOST_MTU = 68, 65535  # Ethernet limits; 0 selects the default
 
 
 def check_options(spec: NetworkSpec) -> None:
@@ -175,7 +175,7 @@ def _check_ipvlan(spec: NetworkSpec) -> None:
 
 
 def _check_parent(spec: NetworkSpec) -> None:
-    """Raise InvalidArgument if the `parent` option is `lo` or no valid interface name."""
+    """Raise InvalidArgument if the `parent` option is `lo` or not a valid interface name."""
     parent = spec.options.get(OPTION_PARENT)
     if parent is None:
         return

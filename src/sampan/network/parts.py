@@ -56,7 +56,7 @@ class NetworkParts(Struct, frozen=True, kw_only=True):
         self.overlays.load()
 
     def shut(self, *, remove: bool) -> None:
-        """Close all sockets; with `remove`, also take networks and rules out of the kernel."""
+        """Close all sockets; with `remove`, also remove networks and rules from the kernel."""
         with ExitStack() as closing:
             for resource in (self.netlink, self.nft, self.watch):
                 closing.callback(resource.close)
@@ -76,7 +76,7 @@ def open_parts(
     call: Call,
     boundary: "Boundary | None" = None,
 ) -> NetworkParts:
-    """Create all parts without changing the machine. `call` runs a function on this thread."""
+    """Create all parts without changing the host. `call` runs a function on this thread."""
     netlink, nft, watch = _open_sockets(table)
     firewall, publisher = _make_publisher(settings, nft, boundary)
     addresses = NetworkAddresses()

@@ -1,11 +1,11 @@
-"""Note on disk which endpoint a running container is gaining or losing.
+"""Record on disk which endpoint a running container is gaining or losing.
 
 The kernel and the container's record can't change at the same moment. A daemon that is killed in
-between leaves an interface that no record names, and the next daemon finds it by this note:
+between leaves an interface that no record names, and the next daemon finds it through this file:
 
     <root>/<container's id>     the endpoint, as JSON; one at a time
 
-A note is ignored if the record has its endpoint, and after a reboot.
+The file is ignored if the container's record has its endpoint, and after a reboot.
 """
 
 from contextlib import suppress
@@ -26,7 +26,7 @@ class UnsettledEndpoints:
         (self._root / container_id).write_bytes(msgspec.json.encode(endpoint))
 
     def find(self, container_id: str) -> SandboxEndpoint | None:
-        """Return the endpoint that the container was noted as gaining or losing, or None."""
+        """Return the container's pending endpoint, or None if the file is missing or incomplete."""
         with suppress(FileNotFoundError, msgspec.DecodeError):  # torn: nothing was changed yet
             return msgspec.json.decode(
                 (self._root / container_id).read_bytes(), type=SandboxEndpoint
@@ -34,10 +34,10 @@ class UnsettledEndpoints:
         return None
 
     def settle(self, container_id: str) -> None:
-        """Remove the container's note, once kernel and record agree. Idempotent."""
+        """Delete the container's file, once kernel and record agree. Idempotent."""
         (self._root / container_id).unlink(missing_ok=True)
 
     def settle_all(self) -> None:
-        """Delete all notes of endpoints that were being connected or disconnected."""
+        """Delete the files of all pending endpoints."""
         for path in self._root.iterdir() if self._root.exists() else ():
             path.unlink(missing_ok=True)

@@ -2,8 +2,8 @@
 
 Programs look a name up once and keep the address. So an endpoint that took over has its
 predecessor's address as `virtual`: names resolve to it, and the rules that serve a swarm's services
-(overlay/vips.py) lead it to the real one in every sandbox of the network. When the container ends,
-the address is released last under its name, so that its next run gets it as the real one.
+(overlay/vips.py) route it to the real one in every sandbox of the network. When the container
+exits, the address is released last under its name, so that its next run gets it as the real one.
 Proxies that read labels use real addresses, so the direct predecessor's is kept too, as `former`.
 
 Owned by the networking thread. Everything is derived from the endpoints. A marker file exists for
@@ -50,7 +50,7 @@ class PermanentAddresses:
         self._held.setdefault(network_id, {})
 
     def refresh(self, network_id: str) -> None:
-        """Bring a network's reservations and rules in line with its endpoints."""
+        """Reconcile an enabled network's reservations and rules with its endpoints."""
         if network_id not in self._held:
             return
         ends = self._list_endpoints(network_id)
@@ -61,7 +61,7 @@ class PermanentAddresses:
             for four, six in ((end.virtual, end.virtual6), (end.former, end.former6))
             if four or six
         )
-        paths = {  # a predecessor that still has the address keeps what reaches it
+        paths = {  # a predecessor that still has the address keeps its traffic
             container_id: self._root / container_id
             for container_id, end in ends.items()
             if end.ipv4 not in held and end.ipv6 not in held
@@ -79,7 +79,7 @@ class PermanentAddresses:
             (self._marks / network_id).unlink(missing_ok=True)
 
     def _reserve(self, network_id: str, ends: Mapping[str, SandboxEndpoint]) -> dict[str, str]:
-        """Claim the endpoints' virtual addresses, release former ones, and return the claimed."""
+        """Reserve and return the endpoints' virtual addresses, and release unused ones."""
         held = {
             address: end.container_name
             for end in ends.values()
@@ -90,13 +90,13 @@ class PermanentAddresses:
             if address not in held and address not in real:
                 self._addresses.release(network_id, address, owner=owner)
         for address in held:
-            with suppress(AddressInUse):  # by this claim, or by the predecessor
+            with suppress(AddressInUse):  # already reserved, or still the predecessor's
                 self._addresses.take(network_id, 6 if ":" in address else 4, address)
         self._held[network_id] = held
         return held
 
     def leave(self, container_id: str, network_id: str) -> None:
-        """Take the network's rules out of a sandbox that has left it."""
+        """Remove the network's rules from a sandbox that has left it."""
         self._rules.leave(container_id, self._root / container_id, network_id)
         self.refresh(network_id)
 

@@ -42,7 +42,7 @@ _LINK_LOCAL = ip_network("fe80::/64")
 
 
 def check_spec(spec: NetworkSpec) -> None:
-    """Raise an error for a request that is wrong whatever other networks exist."""
+    """Raise an error for a request that is invalid regardless of other networks."""
     check_name(spec.name)
     _check_driver(spec.driver)
     if spec.ipam_driver not in {"", "default"}:
@@ -120,7 +120,7 @@ def plan_network(
 ) -> LocalNetwork:
     """Validate a request and return the network's record, with a new id and complete pools.
 
-    `ours` are the subnets of existing networks, `host` the host's. `bridges` maps existing bridge
+    `bridges` maps existing bridge
     names to network ids. Raises Denied for an overlapping subnet or a used bridge name, NotFound if
     no subnet is free, and the errors of `check_spec`.
     """
@@ -162,8 +162,9 @@ def plan_network(
 
 
 def _normalise(pool: Pool, default_pools: Sequence[tuple[str, int]], taken: Sequence[Net]) -> Pool:
-    """Return the pool with its subnet in the usual spelling; 0.0.0.0/24 and ::/64 become a free
-    subnet of that size.
+    """Return the pool with its subnet in canonical form.
+
+    An unspecified subnet such as 0.0.0.0/24 or ::/64 becomes a free subnet of that size.
     """
     subnet = ip_network(pool.subnet)
     if subnet.network_address.is_unspecified and subnet.version == 4:
@@ -191,8 +192,9 @@ def _choose_device(spec: NetworkSpec, identifier: str, taken: Mapping[str, str])
 
 
 def can_share_parent(network: LocalNetwork, other: LocalNetwork) -> bool:
-    """Return whether two networks can have the same parent: they need the same driver and ipvlan
-    mode, and no passthru.
+    """Return whether two networks can have the same parent interface.
+
+    They need the same driver and ipvlan mode, and neither may use passthru.
     """
     if network.driver != other.driver:
         return False
@@ -211,7 +213,9 @@ def can_share_parent(network: LocalNetwork, other: LocalNetwork) -> bool:
 
 
 def complete_pool(pool: Pool, *, choose: bool = True) -> Pool:
-    """Return the pool with its gateway: the requested one or, with `choose`, the first address."""
+    """Return the pool with its gateway: the requested one or, with `choose_gateway`, the first
+    address.
+    """
     subnet = ip_network(pool.subnet)
     ip_range = ip_network(pool.ip_range) if pool.ip_range else None
     gateway = pool.gateway and str(ip_address(pool.gateway))
@@ -226,7 +230,7 @@ def complete_pool(pool: Pool, *, choose: bool = True) -> Pool:
 
 
 def _claim(addresses: SubnetAllocator, text: str, what: str) -> None:
-    """Reserve the IP address `text`; if it is in use, raise Internal, naming it `what`."""
+    """Reserve the IP address; if it is in use, raise Internal, naming it `label`."""
     try:
         addresses.claim(ip_address(text))
     except AddressInUse as error:

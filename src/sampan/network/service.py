@@ -95,7 +95,7 @@ class NodeNetworking:
         self._relays = Relays(self._open_doors, everywhere=not settings.rules)
         self._started = False
         self.warnings: tuple[str, ...] = ()  # for /info
-        self.attacher: OverlayAttacher | None = None  # of a node that is in a swarm
+        self.attacher: OverlayAttacher | None = None  # set while the node is in a swarm
 
     async def _call(
         self, function: Callable[..., Result], *args: object, **kwargs: object
@@ -103,7 +103,7 @@ class NodeNetworking:
         """Run the function on the networking thread, and return its result."""
         return await self._thread.run(function, *args, **kwargs)
 
-    # --- life --------------------------------------------------------------------------------
+    # --- lifecycle ---------------------------------------------------------------------------
 
     async def start(self) -> None:
         """Create the predefined networks, set up all bridges and write the firewall's table.
@@ -227,7 +227,7 @@ class NodeNetworking:
         return await self._call(self._controller.create_sandbox, container_id, make)
 
     async def _expect(self, container_id: str, sandbox: NewSandbox) -> None:
-        """Stop the container's old DNS server, and note the settings for its next one."""
+        """Stop the container's old DNS server, and store the settings for its next one."""
         await self._resolvers.stop(container_id)
         servers = tuple(sandbox.dns) or self._settings.names.servers
         self._resolvers.expect(container_id, ResolverSettings(servers, visible=sandbox.sees_rules))
@@ -259,7 +259,7 @@ class NodeNetworking:
         return not self._settings.icc
 
     async def allow_link(self, source: str, target: str, rules: Sequence[LinkRule]) -> None:
-        """Open these ports until one of the two containers ends or leaves the bridge."""
+        """Open these ports until one of the two containers exits or leaves the bridge."""
         await self._call(self._linking.allow, source, target, rules)
 
     async def check(self, request: EndpointRequest) -> None:
@@ -278,7 +278,7 @@ class NodeNetworking:
         """Connect a container to a network, first creating its `sandbox` if one is given.
 
         Requests an overlay address from the swarm and starts the container's DNS server, if needed.
-        For a running container, call `settle` or `leave` afterwards.
+        For a running container, call `clear_pending` or `leave` afterwards.
         """
         if sandbox is not None:
             await self._expect(container_id, sandbox)
@@ -286,7 +286,9 @@ class NodeNetworking:
         lacking = self._resolvers.find_pending_settings(container_id)
 
         def join() -> tuple[SandboxEndpoint, Sockets | None]:
-            """Do all work of the networking thread in one call, since each hand-over takes time."""
+            """Do all work of the networking thread in one call, since each thread switch takes
+            time.
+            """
             if sandbox is not None:
                 self._controller.create_sandbox(container_id, sandbox.make)
             endpoint = self._controller.join(
@@ -316,7 +318,7 @@ class NodeNetworking:
         await self._call(self._controller.settle, container_id)
 
     async def announce_leave(self, container_id: str, network_id: str) -> None:
-        """Note on disk that a `leave` follows, before the container's record changes."""
+        """Record on disk that a `leave` follows, before the container's record changes."""
         await self._call(self._controller.announce_leave, container_id, network_id)
 
     async def leave(self, container_id: str, network_id: str) -> SandboxEndpoint:
@@ -334,7 +336,10 @@ class NodeNetworking:
     async def _ask_swarm(
         self, container_id: str, name: str, request: EndpointRequest
     ) -> EndpointRequest:
-        """Return the request with addresses from the swarm, if it names a network of the swarm."""
+        """Return the request with addresses from the swarm, if it names a swarm network.
+
+        Raises Unsupported if it specifies its own addresses, and the errors of the attacher.
+        """
         if self.attacher is None or not await self._call(
             self._overlays.needs_swarm_address, request
         ):
@@ -355,7 +360,11 @@ class NodeNetworking:
     async def summon(
         self, text: str, container_id: str, name: str, aliases: Sequence[str] = ()
     ) -> LocalNetwork:
-        """Return a network for a container to join, asking the swarm if it's unknown here."""
+        """Return a network for a container to join.
+
+        If the network is unknown on this node, the container is attached to it through the swarm
+        first. Raises NoSuchNetwork, Denied or NoPlace.
+        """
         try:
             return await self.get(text)
         except NoSuchNetwork:
@@ -385,7 +394,10 @@ class NodeNetworking:
         changed: Mapping[str, SandboxEndpoint],
         requests: Sequence[PortRequest],
     ) -> tuple[PublishedPort, ...]:
-        """Send new connections to `heir` instead of `source`; see the controller's method."""
+        """Send new connections to `successor` instead of `source`; return the successor's ports.
+
+        Moves published ports and relays, and replaces the endpoints in `changed` (by id).
+        """
         ports = await self._call(self._controller.hand_over, source, heir, changed, requests)
         await self._relays.retire(source)
         await self._relays.ensure(heir, ports)
@@ -426,10 +438,10 @@ class NodeNetworking:
     # --- the swarm's networks ----------------------------------------------------------------
 
     async def apply(self, topology: Topology, *, thorough: bool = False) -> Sequence[str]:
-        """Bring overlay networks, their names, addresses and the mesh to this state.
+        """Reconcile overlay networks, their names, addresses and the mesh with the topology.
 
-        Returns the failures, which the next call retries; the other steps still run. With
-        `thorough`, unchanged parts are also checked against the kernel.
+        Returns the failures, which the next call retries; the other steps still run. With `force`,
+        unchanged parts are also checked against the kernel.
         """
         return await self._applier.apply(topology, thorough=thorough)
 
@@ -438,11 +450,11 @@ class NodeNetworking:
         await self._applier.catch_up()
 
     async def encryption_key(self) -> str:
-        """Return this node's WireGuard key; "" if it can't join encrypted networks."""
+        """Return this node's WireGuard public key, created if needed; "" without WireGuard."""
         return await self._call(self._overlays.public_key)
 
     async def watch_nodes(self) -> None:
-        """Probe the swarm's other nodes and route around silent ones, until cancelled."""
+        """Probe the swarm's other nodes and route around unreachable ones, until cancelled."""
         await self._applier.watch_nodes()
 
     async def _open_doors(self, container_id: str) -> Doors:

@@ -11,21 +11,21 @@ def count_slots(divisor: int) -> int:
 
 
 class SocketSlots:
-    """A budget that many users share. None of them gets more than it leaves for the others."""
+    """A shared budget of sockets. A user gets a slot only if it holds fewer than are free."""
 
     def __init__(self, count: int) -> None:
         self._free = count
         self._waiting: list[Callable[[], None]] = []
 
     def take(self, held: int = 0) -> bool:
-        """Take a slot for a user that has `held` already; return False if it may have no more."""
+        """Acquire a slot for a user that already has `in_use`; return False at its limit."""
         if self._free <= held:
             return False
         self._free -= 1
         return True
 
     def give(self) -> None:
-        """Return one slot to the budget, and call everybody who waits for one."""
+        """Return one slot to the budget, and run all `call_when_free` callbacks."""
         self._free += 1
         waiting, self._waiting = self._waiting, []
         for call in waiting:

@@ -1,4 +1,4 @@
-"""Configuration networks (`--config-only`): settings that real networks take over by name.
+"""Configuration networks (`--config-only`): settings that real networks inherit by name.
 
 A configuration network is a stored record without kernel state. It holds the host-specific settings
 (subnets, driver options, labels), so that the same `--config-from` command creates the network on
@@ -16,7 +16,7 @@ from sampan.network.plan import check_name, check_pools
 
 
 def plan_template(spec: NetworkSpec, *, created_ns: int) -> LocalNetwork:
-    """Return the record of a `--config-only` network. Raises Denied for wrong options."""
+    """Return the record of a `--config-only` network. Raises Denied for invalid options."""
     if spec.config_from:
         raise Denied("a configuration network cannot depend on another configuration network")
     if spec.ingress or spec.internal or spec.attachable:

@@ -3,7 +3,7 @@
 Owned by the networking thread; controller.py records which container has which endpoint. `attach`
 undoes everything if one step fails. When a sandbox is dropped, the kernel removes its interfaces in
 the background, and they may answer for their addresses a little longer. So such an interface is
-deleted explicitly before its address is given out again.
+deleted explicitly before its address is allocated again.
 """
 
 import logging
@@ -70,9 +70,9 @@ class EndpointDevices:
     ) -> SandboxEndpoint:
         """Give the endpoint addresses and an interface in the sandbox; return the result.
 
-        Default routes move to the endpoint if it outranks the sandbox's `present` endpoints.
-        `announce` is called before the interface is created. `others` are the network's endpoints.
-        A failure undoes every step.
+        Default routes move to the endpoint if it outranks the sandbox's `attached` endpoints.
+        `on_planned` is called before the interface is created. `others` are the network's
+        endpoints. A failure undoes every step.
         """
         self._provisioner.get_uplink_index(network)  # a network that isn't set up has no addresses
         before = endpoints.list_default_routes(present)
@@ -108,7 +108,7 @@ class EndpointDevices:
     def withdraw(
         self, path: Path, present: Sequence[SandboxEndpoint], endpoint: SandboxEndpoint
     ) -> None:
-        """Undo an `attach`; `present` are the endpoints that stay. Failures are logged."""
+        """Undo an `attach`; `attached` are the remaining endpoints. Failures are logged."""
         self.unplug(path, present, endpoint)
         self._release(endpoint)
 
@@ -122,7 +122,7 @@ class EndpointDevices:
     def repair_routes(
         self, path: Path, before: Mapping[int, endpoints.Route], present: Iterable[SandboxEndpoint]
     ) -> None:
-        """Move default routes that changed since `before` to `present` endpoints; log failures."""
+        """Move default routes that changed since `before` to `attached`; log failures."""
         after = endpoints.list_default_routes(present)
         routes = [way for version, way in after.items() if way != before.get(version)]
         if routes:
@@ -155,7 +155,7 @@ class EndpointDevices:
         endpoint: SandboxEndpoint,
         request: EndpointRequest,
     ) -> SandboxEndpoint:
-        """Fill in addresses and gateways; `undo` gives the addresses back."""
+        """Fill in addresses and gateways; push the addresses' release on `undo`."""
         with_ipv6 = request.with_ipv6 and not is_ipv6_off(request.driver_opts)
         owner = endpoint.container_name
         for version, wanted in ((4, request.ipv4), (6, request.ipv6))[: 1 + with_ipv6]:
@@ -174,7 +174,7 @@ class EndpointDevices:
         return endpoint
 
     def _release(self, endpoint: SandboxEndpoint) -> None:
-        """Give the endpoint's IP addresses back to its network's pools."""
+        """Release the endpoint's IP addresses to its network's pools."""
         self._addresses.release(
             endpoint.network_id, endpoint.ipv4, endpoint.ipv6, owner=endpoint.container_name
         )
@@ -196,7 +196,10 @@ class EndpointDevices:
         sandbox.detach(self._netlink, path, endpoint.interface, endpoint.host_interface)
 
     def abandon(self, path: Path, endpoint: SandboxEndpoint) -> None:
-        """Release the endpoint's addresses, before its sandbox is dropped."""
+        """Release the endpoint's addresses, before its sandbox is destroyed.
+
+        A veth is left for the kernel to remove; a macvlan or ipvlan interface is deleted now.
+        """
         if endpoint.host_interface:
             for text in filter(None, (endpoint.ipv4, endpoint.ipv6)):
                 self._fading[text] = endpoint.host_interface
@@ -205,8 +208,10 @@ class EndpointDevices:
         self._release(endpoint)
 
     def adopt_existing(self, network: LocalNetwork, endpoint: SandboxEndpoint) -> None:
-        """Claim the addresses of an endpoint that an earlier daemon attached. Raises Unavailable if
-        its network is down.
+        """Reserve the addresses of an endpoint that an earlier daemon attached.
+
+        Reconnects it to a recreated bridge. An address conflict is only logged. Raises Unavailable
+        if the network is not set up.
         """
         if not network.addressed:
             return
@@ -233,10 +238,10 @@ class EndpointDevices:
 def _choose_mac(
     network: LocalNetwork, request: EndpointRequest, ipv4: str, others: Iterable[SandboxEndpoint]
 ) -> str:
-    """Return a MAC address that no neighbour has. Raises Conflict if one has the requested one.
+    """Return a MAC address that no other endpoint of the network has.
 
-    A requested MAC with our 02:42 prefix was probably copied from `inspect`, so it is replaced
-    instead of rejected.
+    Raises Conflict if the requested MAC is in use and may not be shared. A duplicate with our 02:42
+    prefix was probably copied from `inspect`, so it is replaced instead of rejected.
     """
     asked = request.mac
     is_ours = not asked or asked.startswith("02:42:")

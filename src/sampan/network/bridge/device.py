@@ -67,8 +67,8 @@ def ensure_bridge(
 ) -> int:
     """Create the network's bridge and addresses where missing; return the bridge's index.
 
-    Pushes their removal on `undo`. `guarded` means that firewall rules protect the host's loopback;
-    `settings` is the directory of per-interface sysctls. Raises Denied if the name belongs to an
+    Pushes their removal on `undo`. `has_firewall` means that rules protect the host's loopback;
+    `sysctl_dir` is the directory of per-interface sysctls. Raises Denied if the name belongs to an
     interface that is not a bridge.
     """
     wanted = list_gateway_addresses(network)
@@ -105,7 +105,7 @@ def ensure_bridge(
     # keeps containers from using it in the other direction
     local = "1" if guarded else "0"
     ensure_sysctl(f"{settings}/{network.bridge_name}/route_localnet", local)
-    if network.is_sealed_copy:  # or the host would answer there for the original's gateway
+    if network.is_sealed_copy:  # don't answer ARP there for the original network's gateway
         ensure_sysctl(f"{settings}/{network.bridge_name}/arp_ignore", "8")
     return link.index
 
@@ -120,10 +120,10 @@ def _remove_addresses(
 
 
 def _disable_dad(name: str) -> None:
-    """Switch off duplicate address detection on a new bridge, so that its link-local address works
-    at once.
+    """Disable duplicate address detection, so that a new bridge's link-local address works at once.
 
-    Without it the host can't ask for neighbours of packets that it forwards.
+    Without that address the host can't resolve neighbours for packets that it forwards. Leaves IPv6
+    disabled on the bridge; the caller enables it.
     """
     ensure_sysctl(f"net/ipv6/conf/{name}/disable_ipv6", "1")
     ensure_sysctl(f"net/ipv6/conf/{name}/accept_dad", "0")
@@ -131,7 +131,7 @@ def _disable_dad(name: str) -> None:
 
 
 def remove_bridge(netlink: Netlink, network: LocalNetwork) -> None:
-    """Delete the network's bridge or parent, if it exists and is ours."""
+    """Delete the network's bridge or parent, unless it is missing or was adopted."""
     if not network.adopted:
         netlink.delete_link(network.bridge_name)
 
@@ -156,7 +156,7 @@ def list_own_ports(netlink: Netlink, network: LocalNetwork, prefix: str) -> list
 
 
 def describe_bridge_rules(network: LocalNetwork) -> BridgeRules:
-    if network.driver == OVERLAY:  # frames go through as they are: no address of ours is in it
+    if network.driver == OVERLAY:  # frames pass unchanged: the host has no address in it
         return BridgeRules(name=network.bridge_name)
     subnets = {ip_network(pool.subnet).version: pool.subnet for pool in network.live_pools}
     return BridgeRules(

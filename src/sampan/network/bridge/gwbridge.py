@@ -1,12 +1,12 @@
 """Connect sandboxes that are only in overlay networks to the outside, through docker_gwbridge.
 
 An overlay has no gateway, since the host isn't in it. So a sandbox that joins an overlay that isn't
-internal also gets an endpoint in this local bridge network, called its outlet. The outlet carries
+internal also gets a gateway endpoint in this local bridge network. That endpoint carries
 the default route and ports published in host mode. Clients don't see it among the container's
 networks, and containers don't reach each other through it.
 
-The outlet isn't stored: after a restart it is read from the sandbox. It yields the default route to
-any other network that leads outside. An existing network named docker_gwbridge is used as it is.
+The endpoint isn't stored: after a restart it is read from the sandbox. It yields the default route
+to any other network with egress. An existing network named docker_gwbridge is used as it is.
 """
 
 from collections.abc import Iterable
@@ -32,11 +32,11 @@ from sampan.network.model import (
 )
 from sampan.network.networks import NetworkTable
 
-_LAST = -(1 << 31)  # any other network that leads outside goes first
+_LAST = -(1 << 31)  # any other network with egress takes precedence
 
 
 class GatewayBridge(Collaborator, kw_only=True):
-    """The endpoints in docker_gwbridge, called outlets. Owned by the networking thread."""
+    """The gateway endpoints in docker_gwbridge. Owned by the networking thread."""
 
     table: NetworkTable
     provisioner: Provisioner

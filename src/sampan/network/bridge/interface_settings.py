@@ -1,8 +1,8 @@
 """Kernel settings of one interface of a container (`com.docker.network.endpoint.sysctls`). Pure.
 
-`net.ipv4.conf.IFNAME.log_martians=1,net.ipv6.conf.IFNAME.forwarding=1`: the name is put in when the
-interface has one. Whatever gets past here is written below /proc/sys/net by root, so each part of
-the path is a plain word.
+`net.ipv4.conf.IFNAME.log_martians=1,net.ipv6.conf.IFNAME.forwarding=1`: IFNAME is replaced once the
+interface has a name. Root writes the accepted settings below /proc/sys/net, so each path component
+must be a plain word.
 """
 
 import re

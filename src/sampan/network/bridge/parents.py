@@ -1,10 +1,10 @@
 """Find or create the parent interface of a macvlan or ipvlan network.
 
-    eth0           an interface of the host, taken as it is
-    eth0.10        the VLAN 10 of eth0; made if missing, and then removed with the network
-    dm-<id>        no parent given (di-<id> for ipvlan): an end of a pair that leads nowhere; the
-                   containers of the network reach each other only. (A pair, as every kernel that
-                   runs containers has it; the dummy interface that Docker takes often isn't there.)
+    eth0           a host interface, used as it is
+    eth0.10        VLAN 10 of eth0; created if missing, and then removed with the network
+    dm-<id>        no parent given (di-<id> for ipvlan): one end of an unconnected veth pair, so the
+                   network's containers reach only each other. (Every kernel that runs containers
+                   has veth; the dummy driver that Docker uses is often missing.)
 
 Runs on the networking thread, in the host's namespace.
 """
@@ -49,8 +49,10 @@ def split_vlan(parent: str) -> tuple[str, int]:
 
 
 def ensure_parent(netlink: Netlink, network: LocalNetwork) -> int:
-    """Return the index of the network's parent interface, creating it if its name says how. Raises
-    InvalidArgument.
+    """Return the index of the network's parent interface, creating a missing VLAN or dummy parent.
+
+    Raises InvalidArgument for any other missing interface, and Unsupported if VLANs are
+    unavailable.
     """
     name = network.bridge_name
     link = netlink.find_link(name)

@@ -1,6 +1,6 @@
 """Create and remove networks in the kernel: bridges, firewall rules and address pools.
 
-Owned by the networking thread. `start` brings the machine in line with the stored networks and
+Owned by the networking thread. `start` reconciles the host with the stored networks and
 creates the three predefined ones. The default bridge follows the daemon's settings, all others
 their documents. Each step pushes its undo before it runs, since it may fail half-way.
 """
@@ -155,7 +155,7 @@ class Provisioner:
         if known != network:
             self._table.put(network)
         if network.id in self._indexes:
-            self._addresses.open(network)  # the swarm may have learnt IPv6 since
+            self._addresses.open(network)  # the network may have gained IPv6 since
             with ExitStack() as undo:
                 overlay_device.ensure_overlay(self._netlink, network, self.underlay, undo)
                 undo.pop_all()
@@ -251,7 +251,8 @@ class Provisioner:
         log.info(fields("network.removed", network=network.name, id=network.id))
 
     def remove_many(self, networks: Sequence[LocalNetwork]) -> list[LocalNetwork]:
-        """Remove networks with one update of the rules and one commit, and return the removed ones.
+        """Remove networks with one firewall update and one commit, and return the removed ones.
+
         A network that can't be removed is logged and keeps working.
         """
         bridges = [
@@ -299,13 +300,16 @@ class Provisioner:
         return True
 
     def take_down(self, network: LocalNetwork) -> None:
-        """Remove the network's devices and firewall rules, and forget the network."""
+        """Remove the network's devices, firewall rules and stored document.
+
+        A parent interface that another network shares is kept.
+        """
         heirs = self._list_siblings(network)
         if not network.on_parent:
             self._firewall.remove_bridges([network.bridge_name])
         if not heirs:
             self._remove_devices([network])
-        elif not network.adopted:  # a parent that we made: the next network removes it
+        elif not network.adopted:  # we created the parent, so a sibling takes over its removal
             self._table.put(replace(heirs[0], adopted=False))
         self._forget([network])
 
@@ -401,7 +405,7 @@ class Provisioner:
         return complete_pool(Pool(subnet=str(chosen))), adopted
 
     def _list_host_subnets(self) -> list[Net]:
-        """Return the IPv4 subnets that the machine uses: its routes, addresses and name servers."""
+        """Return the IPv4 subnets that the host uses: its routes, addresses and name servers."""
         subnets: list[Net] = []
         for netlink in {self._netlink, self._host}:
             subnets += netlink.claimed()

@@ -45,8 +45,8 @@ LOOPBACK_INDEX = 1
 class InterfacePlan(Struct, frozen=True, kw_only=True):
     """An interface `name` in a sandbox, on the bridge or parent with the index `uplink`.
 
-    On a bridge it's one of a pair, whose other end is `host_name`. Nothing of a macvlan or ipvlan
-    interface stays on the host.
+    On a bridge it is a veth whose host end is `host_name`. A macvlan or ipvlan interface has no
+    host end.
     """
 
     name: str
@@ -67,7 +67,7 @@ def create_sandbox(
 
 
 def _prepare(sysctls: Iterable[tuple[str, str]]) -> None:
-    """Bring up the loopback in this network namespace, and turn IPv6 off for new interfaces."""
+    """Bring up loopback, disable IPv6 for new interfaces, and apply `sysctls` best-effort."""
     with Netlink() as netlink:
         netlink.execute(rtmessages.set_up(LOOPBACK_INDEX))
     ensure_sysctl("net/ipv6/conf/default/disable_ipv6", "1")
@@ -170,7 +170,7 @@ def detach(netlink: Netlink, path: Path, name: str, host_name: str) -> None:
 
 
 def read_endpoint(path: Path, subnet: Net, bare: SandboxEndpoint) -> SandboxEndpoint | None:
-    """Complete `bare` from the sandbox's interface that has an address in `subnet`, if any."""
+    """Complete `template` from the sandbox's interface that has an address in `subnet`, if any."""
     with Netlink() as host, namespaces.enter_netns_at(path), Netlink() as inside:
         for index, entry in inside.addresses():
             if entry.ip in subnet and (link := inside.find_link_at(index)):

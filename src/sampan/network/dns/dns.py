@@ -1,6 +1,6 @@
 """Answer DNS queries: bytes in, bytes out, no sockets.
 
-Only the question section is parsed. A query for any other name than ours is forwarded unchanged to
+Only the question section is parsed. A query for a name that is not ours is forwarded unchanged to
 the upstream servers (`dns_server`).
 
 Wire format: RFC 1035; AAAA: RFC 3596; EDNS: RFC 6891. The TTL is Docker's, 600 seconds.
@@ -28,7 +28,7 @@ _CLASS_IN = 1
 _TTL_S = 600
 _UDP_LIMIT_BYTES = 512
 _EDNS_LIMIT_BYTES = 4096
-_OPT = struct.Struct(">BHHIH")  # empty name, type, size that the sender takes, flags, length
+_OPT = struct.Struct(">BHHIH")  # empty name, type, sender's UDP payload size, flags, length
 _RECORD = struct.Struct(">HHHIH")  # pointer to the name, type, class, TTL, length
 _HEADER = struct.Struct(">HHHHHH")
 _RESPONSE = 0x8000
@@ -43,7 +43,7 @@ class DnsQuestion(Struct, frozen=True):
     name: str  # without the final dot
     kind: int
     end: int  # where the question ends in the packet
-    edns_bytes: int = 0  # the largest UDP answer that the client offers to take; 0 without EDNS
+    edns_bytes: int = 0  # the largest UDP response that the client accepts; 0 without EDNS
 
 
 def parse_question(packet: bytes) -> DnsQuestion | None:
@@ -96,9 +96,9 @@ def _pack_edns(question: DnsQuestion) -> bytes:
 
 
 def truncate(answer: bytes, question: DnsQuestion) -> bytes:
-    """Cut one of our answers to the records that fit into the client's datagram, and flag it.
+    """Truncate a local response to the records that fit the client's datagram, and set TC.
 
-    Some resolvers (musl before 1.2.4) never ask again by TCP, and use the records that came.
+    Some resolvers (musl before 1.2.4) never retry over TCP, and use the records they received.
     """
     limit = question.edns_bytes or _UDP_LIMIT_BYTES
     if len(answer) <= limit:
@@ -120,10 +120,10 @@ def make_failure(packet: bytes, question: DnsQuestion) -> bytes:
 
 
 def answer(packet: bytes, question: DnsQuestion, names: NameTable, view: View) -> bytes | None:
-    """Answer a query from the containers' names; return None if it must go to the servers outside.
+    """Answer a query from the containers' names; return None if it must be forwarded upstream.
 
     A name that exists always gets an answer, an empty one if it has no address of the kind asked
-    for: resolvers ask for A and AAAA together and take a missing answer for a failure.
+    for: resolvers ask for A and AAAA together and treat a missing answer as a failure.
     """
     if question.kind == PTR:
         resolved = names.reverse(view, _parse_reverse_name(question.name))
@@ -153,7 +153,7 @@ def _make_records(texts: Iterable[str], kind: int) -> list[tuple[int, bytes]]:
         record = AAAA if ":" in text else A
         if kind in {record, ANY}:
             records.append((record, ip_address(text).packed))
-    random.shuffle(records)  # clients that take the first one spread over all
+    random.shuffle(records)  # spreads clients that use only the first record
     return records
 
 

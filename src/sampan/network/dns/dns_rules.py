@@ -8,7 +8,7 @@ Uses raw netlink, because a container may have tables that our libnftables can't
 networking thread, in the sandbox's namespace.
 
 The server's sockets have high ports, so that a container can bind port 53 itself. A container may
-have rewritten the rules, so after a restart of the daemon the sockets get their former ports.
+have rewritten the rules, so after a restart of the daemon the sockets reuse their previous ports.
 """
 
 import errno

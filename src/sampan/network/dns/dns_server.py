@@ -5,11 +5,11 @@ a container can still bind port 53 itself. Container names are answered here; ot
 their responses are relayed unchanged, over the client's protocol (UDP or TCP). The servers are
 tried in order. Each query has its own socket, and thus an unpredictable source port.
 
-    upstream      host's servers, asked from the host's namespace
-    explicit      `--dns` servers, asked from the sandbox: what the container itself can reach
+    upstream      host's servers, queried from the host's namespace
+    explicit      `--dns` servers, queried from the sandbox: what the container itself can reach
 
-A `SandboxResolver` belongs to the event loop. Its sockets keep the namespace alive: `aclose` comes
-before the sandbox is dropped.
+A `SandboxResolver` belongs to the event loop. Its sockets keep the namespace alive: call `aclose`
+before the sandbox is removed.
 """
 
 import asyncio
@@ -35,8 +35,8 @@ MOST_CLIENTS = 64  # concurrent TCP clients: each costs the daemon a descriptor
 MOST_RELAYS = 1024  # concurrent upstream queries; more are refused
 SHARE_S = 5.0  # per interval, each answer is shared once, for up to MOST_SHARED questions
 MOST_SHARED = 64
-_BATCH = 64  # packets answered before others get their turn
-_ACCEPTS = 4  # in one turn of the loop: a refused connection keeps its descriptor for some turns
+_BATCH = 64  # packets answered before yielding to the event loop
+_ACCEPTS = 4  # per loop iteration: a refused connection keeps its descriptor for a while
 _PACKET_BYTES = 65535
 
 OpenSocket = Callable[[socket.AddressFamily, socket.SocketKind], socket.socket]
@@ -82,7 +82,7 @@ class SandboxResolver:
     async def start(self) -> None:
         asyncio.get_running_loop().add_reader(self._udp.fileno(), self._on_readable)
         self._server = await asyncio.start_server(self._serve_tcp, sock=self._tcp, backlog=_ACCEPTS)
-        self._tcp.listen()  # asyncio has also cut the kernel's queue to that number
+        self._tcp.listen()  # restore the kernel's backlog, which asyncio also reduced
 
     async def aclose(self) -> None:
         asyncio.get_running_loop().remove_reader(self._udp.fileno())
@@ -95,7 +95,7 @@ class SandboxResolver:
         self._tcp.close()
 
     def _track(self, task: "asyncio.Task[None]") -> None:
-        """Keep a task for which a slot was taken; its end gives the slot back."""
+        """Track a task that holds a socket slot, and release the slot when it finishes."""
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
         task.add_done_callback(lambda _: self._slots.give())
@@ -107,7 +107,7 @@ class SandboxResolver:
         for _ in range(_BATCH):
             try:
                 packet, client = self._udp.recvfrom(_PACKET_BYTES)
-            except OSError:  # nothing more; or an ICMP error of an earlier answer
+            except OSError:  # no more packets, or an ICMP error for an earlier response
                 return
             question = dns.parse_question(packet)
             if question is None:
@@ -130,7 +130,7 @@ class SandboxResolver:
             self._share(self._udp, answer)
 
     def _send(self, packet: bytes, client: tuple[str, int]) -> None:
-        with suppress(OSError):  # a client that is gone asks again or doesn't
+        with suppress(OSError):  # the client retries if it still exists
             self._udp.sendto(packet, client)
 
     async def _relay_udp(
@@ -183,7 +183,10 @@ class SandboxResolver:
         kind: socket.SocketKind,
         exchange: Callable[[socket.socket, tuple[str, int], bytes], Awaitable[bytes]],
     ) -> bytes | None:
-        """Ask the upstream servers in order; return the first good answer, else the last one."""
+        """Query the upstream servers in order; return the first good response, else the last one.
+
+        Returns None if no server responds. Errors are only logged.
+        """
         response: bytes | None = None
         for server in self._servers():
             try:

@@ -10,7 +10,7 @@ from ipaddress import ip_address
 EMBEDDED_DNS = "127.0.0.11"
 FALLBACK_SERVERS = ("8.8.8.8", "8.8.4.4")
 
-# 20.10 and 28 write these in this order, separated by tabs
+# Docker 20.10 and 28 write these in this order, separated by tabs
 _LOCAL_HOSTS = (
     ("127.0.0.1", "localhost"),
     ("::1", "localhost ip6-localhost ip6-loopback"),
@@ -33,11 +33,10 @@ def render_hosts(
     extra_hosts: Sequence[tuple[str, str]] = (),
     ipv6: bool = True,
 ) -> str:
-    """Render /etc/hosts. `addresses` are the container's own; `extra_hosts` are (names, address)
-    pairs.
+    """Render /etc/hosts with the container's `addresses` and (names, address) `extra_hosts`.
 
-    An extra entry may carry several names separated by blanks (links do). Without `ipv6` there is
-    no ::1 that "localhost" could mean.
+    An extra entry may have several names separated by spaces (links do). Without `ipv6`, the IPv6
+    entries are omitted, so that "localhost" doesn't resolve to ::1.
     """
     lines = [entry for entry in _LOCAL_HOSTS if ipv6 or ":" not in entry[0]]
     lines += [(address, names) for names, address in extra_hosts]
@@ -100,8 +99,8 @@ def render_resolv_conf(
 ) -> str:
     """Render a container's resolv.conf from the host's, overriding each part that is given.
 
-    With `embedded` (user-defined networks) the only server is ours; it asks the others. A search
-    list of just "." means none.
+    With `embedded` (user-defined networks) the only server is ours; it forwards to the others. A
+    search list of just "." means none.
     """
     domains = list(search) or _read_last_values(host_text, "search")
     chosen_options = list(options) or _read_last_values(host_text, "options")

@@ -6,7 +6,7 @@ from pathlib import Path
 from sampan.network.dns.files import FALLBACK_SERVERS, list_nameservers
 
 HOST_RESOLV_CONF = Path("/etc/resolv.conf")
-_STUB = ["127.0.0.53"]  # systemd-resolved: its real servers stand in another file
+_STUB = ["127.0.0.53"]  # systemd-resolved: its real servers are listed in another file
 _STUB_UPSTREAM = Path("/run/systemd/resolve/resolv.conf")
 
 _FRESH_S = 5.0
@@ -34,6 +34,7 @@ class UpstreamServers:
         self._read_at: float | None = None
 
     def get(self) -> tuple[str, ...]:
+        """Return the servers of the host's resolv.conf, or the public fallback servers."""
         now = time.monotonic()
         if self._read_at is None or now - self._read_at > _FRESH_S:
             text = read_host_resolv_conf()

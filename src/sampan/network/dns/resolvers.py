@@ -27,7 +27,7 @@ log = logging.getLogger(__name__)
 
 Call = Callable[..., Awaitable[Any]]  # runs a function on the networking thread
 OpenIn = Callable[[Path, socket.AddressFamily, socket.SocketKind], socket.socket]
-ShareAnswer = Callable[[str, socket.socket, bytes], None]  # with a container's id
+ShareAnswer = Callable[[str, socket.socket, bytes], None]  # the first argument is the container id
 Sockets = tuple[socket.socket, socket.socket]  # UDP, TCP
 
 
@@ -36,7 +36,7 @@ class ResolverSettings(Struct, frozen=True):
 
     servers: Sequence[str] = ()
     visible: bool = False  # iptables-save in the container shows the redirect rules
-    restored: bool = False  # an earlier daemon may have made one
+    restored: bool = False  # an earlier daemon may have created the redirect rules
 
 
 class Resolvers:
@@ -83,7 +83,7 @@ class Resolvers:
             container_id, endpoints = self.postponed.popitem()
             try:
                 await self.ensure(controller, container_id, endpoints)
-            except (OSError, SampanError) as error:  # no reason to keep all others down
+            except (OSError, SampanError) as error:  # one failure must not block the others
                 log.warning(fields("dns.not_restored", id=container_id, why=error))
 
     async def begin(

@@ -1,8 +1,8 @@
 """The names and addresses of endpoints by network, from which DNS queries are answered.
 
 Written by the networking thread, read by the event loop: readers see a network's table before or
-after a change, never half of it, because a change replaces the table. Names are compared without
-regard to case. Several endpoints may share a name (an alias); all their addresses are answered.
+after a change, never half of it, because a change replaces the table. Names are case-insensitive.
+Several endpoints may share a name (an alias); all their addresses are answered.
 """
 
 from collections.abc import Iterable, Mapping
@@ -15,7 +15,7 @@ from sampan.network.model import SandboxEndpoint
 _Table = Mapping[str, tuple[SandboxEndpoint, ...]]
 _EMPTY: _Table = MappingProxyType({})
 
-# what Docker Desktop calls the host; on Linux only an --add-host made it known so far
+# Docker Desktop's names for the host; with dockerd on Linux they need --add-host
 HOST_NAMES = ("host.docker.internal", "gateway.docker.internal")
 
 
@@ -24,7 +24,7 @@ class View(Struct, frozen=True):
 
     networks: Mapping[str, str] = field(default_factory=dict)
     links: Mapping[tuple[str, str], str] = field(default_factory=dict)  # (network, alias) -> name
-    forwards: bool = True  # connected to something that leads outside
+    forwards: bool = True  # connected to a network with egress
     hosts: Mapping[str, tuple[str, ...]] = field(default_factory=dict)  # name -> addresses
 
 
@@ -64,7 +64,7 @@ class NameTable:
                 if not names[name]:
                     del names[name]
             for text in (before.ipv4, before.ipv6):
-                if addresses.get(text) is before:  # else another has it by now
+                if addresses.get(text) is before:  # otherwise another endpoint has it by now
                     del addresses[text]
         return names, addresses
 

@@ -41,7 +41,10 @@ class Applier:
         self._look_for_late()
 
     async def apply(self, topology: Topology, *, thorough: bool) -> Sequence[str]:
-        """Bring overlay networks and relays in line with the topology; return the problems."""
+        """Reconcile overlay networks and relays with the topology; return the problems.
+
+        With `force`, unchanged parts are rewritten too.
+        """
         problems: list[str] = [*await self._call(self._overlays.apply, topology, thorough=thorough)]
         await self._update_relays()
         if await self._call(self._mesh.release_withdrawn):
@@ -73,7 +76,7 @@ class Applier:
                 await self._update_relays()
 
     async def watch_nodes(self) -> None:
-        """Probe the other nodes and route around silent ones, until cancelled."""
+        """Probe the other nodes and route around unreachable ones, until cancelled."""
         watch = NodeWatch(
             nodes=self._overlays.other_nodes,
             inside=partial(self._call, self._mesh.enter),
@@ -82,6 +85,6 @@ class Applier:
         await watch.run()
 
     async def _avoid(self, silent: frozenset[str]) -> None:
-        """Stop routing traffic to the `silent` nodes (VTEPs that miss their probes)."""
+        """Stop routing traffic to the `unreachable` nodes (VTEPs that miss their probes)."""
         await self._call(self._overlays.avoid, silent)
         self._look_for_late()

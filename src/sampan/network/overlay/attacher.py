@@ -21,7 +21,7 @@ class OverlayAddress(Struct, frozen=True):
 
 
 class NoPlace(Unavailable):
-    """The swarm has given no address, but may do so later."""
+    """The swarm has not assigned an address yet."""
 
     def __init__(self) -> None:
         super().__init__("is waiting for a swarm manager to assign an address")
@@ -31,8 +31,9 @@ class OverlayAttacher(Protocol):
     async def attach(
         self, network: str, container_id: str, names: tuple[str, ...]
     ) -> OverlayAddress:
-        """Ask the swarm for addresses in the network with this id or name. Idempotent. Raises
-        NoSuchNetwork, Denied, NoPlace.
+        """Request addresses from the swarm in the network with this id or name.
+
+        Idempotent. Raises NoSuchNetwork, Denied or NoPlace.
         """
         ...
 

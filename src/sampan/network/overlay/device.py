@@ -39,8 +39,9 @@ _DEFAULT_UNDERLAY_MTU = 1500
 
 
 class Underlay(Struct):
-    """This node's tunnel end; `vtep` is "" until the swarm names it. Encrypted tunnels begin in the
-    namespace `encrypted`.
+    """This node's tunnel endpoint; `vtep` is "" until the swarm provides it.
+
+    Encrypted tunnels originate in the namespace `encrypted`.
     """
 
     encrypted: Path
@@ -143,7 +144,7 @@ def _create_encrypted(wanted: rtneigh.Vxlan, path: Path) -> None:
 
 
 class Entries(Struct, frozen=True):
-    """The entries that were written to a VXLAN device: MACs by address, tunnel ends by MAC."""
+    """The entries that were written to a VXLAN device: MACs by address, VTEPs by MAC."""
 
     index: int
     macs: Mapping[str, str]
@@ -159,7 +160,7 @@ def sync_peers(
 ) -> Entries | None:
     """Sync the VXLAN device's neighbour and FDB entries with the remote `peers`.
 
-    Returns the entries, or None if the device is missing. Pass the previous result as `known` to
+    Returns the entries, or None if the device is missing. Pass the last result as `previous` to
     avoid a kernel dump, whose cost grows with the number of entries.
     """
     vxlan = rtneigh.find_vxlan(netlink, make_vxlan_name(network))
@@ -179,7 +180,8 @@ def sync_peers(
     drops = [
         *(rtneigh.drop_neighbour(index, address) for address in known.macs.keys() - macs),
         *(rtneigh.drop_tunnel(index, mac, known.ends[mac]) for mac in known.ends.keys() - ends),
-        # if the address comes to this node, the bridge would drop its frames for five minutes
+        # otherwise, if the address moves to this node, the bridge would drop its frames for five
+        # minutes
         *(rtneigh.drop_learnt(index, mac) for mac in known.ends.keys() - ends),
     ]
     # FDB entries first: a container may use a MAC as soon as it resolves

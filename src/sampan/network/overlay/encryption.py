@@ -51,7 +51,7 @@ class EncryptedPath:
         self.path = path
         self._key_path = key_path
         self._able: bool | None = None
-        self._known: dict[str, str] | None = None  # as written; None: nobody knows
+        self._known: dict[str, str] | None = None  # as last written; None if unknown
         self._end = ("", 0)
 
     def public_key(self) -> str:
@@ -70,7 +70,7 @@ class EncryptedPath:
             self.remove()
         if not namespaces.is_netns(self.path):
             self.path.parent.mkdir(parents=True, exist_ok=True)
-            namespaces.remove_netns(self.path)  # a file that a restart of the machine left
+            namespaces.remove_netns(self.path)  # a stale file from before a reboot
             namespaces.create_netns(self.path, lambda: None)
         self._make_device(vtep, mtu)
         self._end = (vtep, port)
@@ -80,7 +80,7 @@ class EncryptedPath:
             with self.path.open() as inside, Netlink() as netlink:
                 netlink.execute(wireguard.create(DEVICE, netns=inside.fileno(), mtu=mtu))
         except NetlinkError as error:
-            if error.errno != errno.EEXIST:  # an earlier daemon's
+            if error.errno != errno.EEXIST:  # an earlier daemon created it
                 raise
         with namespaces.enter_netns_at(self.path), Netlink() as netlink:
             index = netlink.get_link(DEVICE).index
@@ -90,11 +90,12 @@ class EncryptedPath:
             netlink.execute(rtroutes.replace_default_route(IPv4Address("0.0.0.0"), index))
 
     def sync(self, keys: Mapping[str, str]) -> None:
-        """Set WireGuard's peers to `keys`: public keys by tunnel end, our own included."""
+        """Set WireGuard's peers to `keys`: public keys by VTEP, our own included."""
         own, port = self._end
         wanted = {end: key for end, key in keys.items() if end != own}
         if not own or wanted == self._known:
             return
+        # If the update fails part-way, the next one replaces all peers.
         known, self._known = self._known, None
         private = self._ensure_key().private_bytes_raw()
         news = [
@@ -128,7 +129,7 @@ class EncryptedPath:
                 self._key_path.unlink(missing_ok=True)
 
     def _is_able(self) -> bool:
-        """Return whether the kernel supports WireGuard, asking only once."""
+        """Return whether the kernel supports WireGuard; the result is cached."""
         if self._able is None:
             self._able = wireguard.is_supported()
             log.info(fields("overlay.encryption", wireguard=self._able))

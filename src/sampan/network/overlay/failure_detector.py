@@ -19,23 +19,23 @@ MORE = 15  # additional probes for a node that has never replied
 
 
 class Silence:
-    """The counts of unanswered probes, by tunnel end."""
+    """The counts of unanswered probes, by VTEP."""
 
     def __init__(self) -> None:
         self._missed: dict[str, int] = {}
 
     @property
     def silent(self) -> frozenset[str]:
-        """Return the tunnel ends of the nodes that missed too many probes."""
+        """The VTEPs of the nodes that missed too many probes."""
         return frozenset(peer for peer, missed in self._missed.items() if missed >= MISSED)
 
     def note(self, asked: Iterable[str], answered: Container[str]) -> None:
-        """Count a missed probe for each asked node, and reset the count of those that answered."""
+        """Count a missed probe for each probed node, and reset the count of those that answered."""
         for peer in asked:
             self._missed[peer] = 0 if peer in answered else self._missed.get(peer, -MORE) + 1
 
     def keep(self, known: Collection[str]) -> None:
-        """Forget all nodes but the `known` ones."""
+        """Forget all nodes except those with these VTEPs."""
         for peer in self._missed.keys() - set(known):
             del self._missed[peer]
 
@@ -48,7 +48,7 @@ def list_other_nodes(topology: Topology) -> Iterator[OverlayPeer]:
 
 
 def exclude_nodes(topology: Topology, silent: Collection[str]) -> Topology:
-    """Return the topology without the tasks behind these tunnel ends; peers stay."""
+    """Return the topology without the tasks behind these VTEPs; peers are retained."""
     if not silent:
         return topology
     behind = {

@@ -79,7 +79,7 @@ class Mesh:
         return self._publish(ports)
 
     def remove(self) -> None:
-        """Destroy the ingress sandbox, and note all its published ports as withdrawn."""
+        """Destroy the ingress sandbox, and record all its published ports as withdrawn."""
         if self._endpoint is not None or namespaces.is_netns(self._path):
             self._controller.destroy(INGRESS_SANDBOX)
         self._note_withdrawn(self._published.keys())
@@ -94,8 +94,9 @@ class Mesh:
             self.doors += 1
 
     def release_withdrawn(self) -> bool:
-        """Allow withdrawn ports to be published again, once relays have closed them. Return whether
-        there were any.
+        """Allow withdrawn ports to be published again; return whether there were any.
+
+        Call it once the relays have closed those ports.
         """
         held = bool(self._withdrawn)
         self._withdrawn.clear()
@@ -107,7 +108,7 @@ class Mesh:
         return {port.published: port.proxy_protocol for port in self._ports or ()}
 
     def enter(self, act: Callable[[], None]) -> None:
-        """Call `act` in the ingress sandbox's network namespace, if there is a sandbox."""
+        """Call `action` in the ingress sandbox's network namespace, if there is a sandbox."""
         if self._endpoint is not None:
             with namespaces.enter_netns_at(self._path):
                 act()
@@ -162,7 +163,7 @@ class Mesh:
     # --- rules ---------------------------------------------------------------------------
 
     def _write(self, endpoint: SandboxEndpoint, ports: tuple[MeshPort, ...]) -> None:
-        """Write the rules that lead the ports to their backends, and forget stale UDP flows."""
+        """Write the rules that route the ports to their backends, and delete stale UDP flows."""
         before = {(port.proto, port.published): set(port.backends) for port in self._ports or ()}
         now = {(port.proto, port.published): set(port.backends) for port in ports}
         self._round += 1
@@ -205,7 +206,7 @@ class Mesh:
             self._tried6.add(key)
             try:
                 self._publish_one(key, _ANY6, relayed=True)
-            except SampanError as error:  # a host without IPv6, or somebody listens there alone
+            except SampanError as error:  # no IPv6, or the IPv6 port is in use
                 log.info(fields("mesh.not_by_ipv6", port=key[1], reason=error.message))
         return problems
 

@@ -1,4 +1,4 @@
-"""The records in which the swarm describes overlay networks to a node, whole each time.
+"""The records in which the swarm describes overlay networks to a node, always in full.
 
 A swarm manager builds the network states and sends them unchanged (swarm/networkstate); the node
 also stores `Topology` on disk. Nodes of other versions read both, so new fields need a default and
@@ -28,8 +28,10 @@ class OverlayPeer(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 class OverlayService(msgspec.Struct, frozen=True, omit_defaults=True):
-    """A service in a network. Its names resolve to `vip`, which balances over the backends, or else
-    to the backends.
+    """A service in a network.
+
+    Its names resolve to `vip`, which balances over the backends. Without a `vip` they resolve to
+    the backends.
     """
 
     name: str
@@ -110,9 +112,7 @@ class MeshPort(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 class Topology(msgspec.Struct, frozen=True, omit_defaults=True):
-    """All overlay networks and mesh ports of this node; `vtep` and the UDP `port` are its own
-    tunnel end.
-    """
+    """All overlay networks and mesh ports of this node, and its own `vtep` and UDP `port`."""
 
     vtep: str = ""
     port: int = 4789

@@ -19,9 +19,7 @@ Meanings = tuple[Mapping[str, tuple[SandboxEndpoint, ...]], Mapping[str, Sandbox
 
 
 def build_names(state: OverlayState) -> Meanings:
-    """Return the network's names and addresses as placeholder endpoints: by lower-case name, and by
-    address.
-    """
+    """Return the network's placeholder endpoints by lower-case name, and by address."""
     names: dict[str, tuple[SandboxEndpoint, ...]] = {}
     addresses: dict[str, SandboxEndpoint] = {}
     for name, name_addresses in _list_names(state):
@@ -45,7 +43,7 @@ def _list_names(state: OverlayState) -> Iterator[tuple[str, tuple[str, ...]]]:
     """Yield each DNS name of the network's services and tasks with its addresses."""
     for service in state.services:
         backends = (*service.backends, *service.backends6)
-        lacks_ipv6 = service.backends and not service.backends6  # none of its tasks has it
+        lacks_ipv6 = service.backends and not service.backends6  # no task has IPv6
         meant = (service.vip, "" if lacks_ipv6 else service.vip6) if service.vip else backends
         for name in dict.fromkeys((service.name, *service.aliases)):
             yield name, meant
@@ -55,7 +53,7 @@ def _list_names(state: OverlayState) -> Iterator[tuple[str, tuple[str, ...]]]:
             yield name, (task.address, task.address6)
 
 
-@lru_cache(maxsize=1 << 14)  # of a large network's names few change at a time
+@lru_cache(maxsize=1 << 14)  # few of a large network's names change at a time
 def _make_placeholder(
     network_id: str, network_name: str, name: str, address: str
 ) -> SandboxEndpoint:

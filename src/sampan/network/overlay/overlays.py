@@ -1,4 +1,4 @@
-"""Bring the swarm's networks on this node to the state that the swarm describes.
+"""Reconcile the overlay networks on this node with the swarm's topology.
 
 `apply` takes a complete `Topology` and applies the difference: it sets up new networks (bridge and
 VXLAN device), writes their peers, replaces names and virtual addresses, updates the mesh, and
@@ -75,12 +75,12 @@ class Overlays:
         key_path = settings.topology_path and settings.topology_path.with_name("encryption.key")
         self._encryption = EncryptedPath(settings.encrypted_path, key_path)
         self._topology = Topology()
-        self._silent: frozenset[str] = frozenset()  # tunnel ends of nodes that don't answer
+        self._silent: frozenset[str] = frozenset()  # VTEPs of nodes that miss their probes
         self._known: dict[str, OverlayState] = {}  # as applied, by network id
-        self._entries: dict[str, overlay_device.Entries | None] = {}  # of tunnels, by network id
+        self._entries: dict[str, overlay_device.Entries | None] = {}  # by network id
         self._kept: Topology | None = None  # on disk
-        self._failures: list[str] = []  # of the last change, if nobody else tries it again
-        self._underlay_mtu = 0  # 0: to be looked up, which takes long where there are many links
+        self._failures: list[str] = []  # from the last change, if no caller retries it
+        self._underlay_mtu = 0  # 0: not looked up yet; the lookup is slow with many links
 
     # --- a start of the daemon -----------------------------------------------------------
 
@@ -107,7 +107,11 @@ class Overlays:
     # --- changes -------------------------------------------------------------------------
 
     def apply(self, topology: Topology, *, thorough: bool = False) -> list[str]:
-        """Store and apply a topology, with `thorough` unchanged parts too; return failures."""
+        """Store and apply a topology; return the failures.
+
+        With `force`, unchanged parts are rewritten too. An empty topology also deletes this node's
+        WireGuard key.
+        """
         if thorough:
             self._known.clear()
             self._entries.clear()
@@ -156,7 +160,7 @@ class Overlays:
             self._vips.catch_up(network_id, self._list_sandboxes(network_id))
 
     def other_nodes(self) -> dict[str, str]:
-        """Return the other nodes' addresses in the ingress network, by tunnel end."""
+        """Return the other nodes' addresses in the ingress network, by VTEP."""
         return {peer.vtep: peer.address for peer in list_other_nodes(self._topology)}
 
     def _try(self, problems: list[str], step: Callable[..., object], *args: object) -> None:
@@ -211,7 +215,7 @@ class Overlays:
             self._encryption.sync(keys)
 
     def public_key(self) -> str:
-        """Return this node's WireGuard key; "" if it can't join encrypted networks."""
+        """Return this node's public key, created if needed; "" if WireGuard is unavailable."""
         return self._encryption.public_key()
 
     def _list_sandboxes(self, network_id: str) -> dict[str, Path]:
@@ -222,15 +226,13 @@ class Overlays:
         }
 
     def _retire_unused(self) -> list[str]:
-        """Remove the networks that the swarm has dropped and the last container has left; return
-        the failures.
-        """
+        """Remove the dropped swarm networks that have no containers left; return the failures."""
         wanted = {state.id for state in self._topology.networks}
         problems = list[str]()
         for network in self._table.list_with_devices():
             if network.driver != OVERLAY or network.id in wanted:
                 continue
-            if self._controller.containers_on(network.id):  # somebody is still leaving
+            if self._controller.containers_on(network.id):  # a container is still connected
                 continue
             self._try(problems, self._provisioner.take_down, network)
             self._names.drop_swarm_names(network.id)
@@ -249,8 +251,10 @@ class Overlays:
         self._encryption.remove()
 
     def needs_swarm_address(self, request: EndpointRequest) -> bool:
-        """Return whether the swarm must be asked first: the network is unknown here, or is an
-        overlay in which the requested address isn't this node's.
+        """Return whether an address must be requested from the swarm first.
+
+        That is so if the network is unknown here, or is an overlay in which the requested address
+        isn't assigned to this node.
         """
         try:
             network = self._table.get(request.network_id)
@@ -278,7 +282,7 @@ class Overlays:
         _report(self._retire_unused())
         return endpoint
 
-    # --- what is kept --------------------------------------------------------------------
+    # --- stored state --------------------------------------------------------------------
 
     def _set_underlay(self, topology: Topology) -> None:
         """Take this node's VXLAN address and port from the topology, if it has them."""

@@ -22,7 +22,7 @@ log = logging.getLogger(__name__)
 
 PERIOD_S = 1.0
 LONE_PERIOD_S = 4.0  # without other nodes
-AT_ONCE = 64  # in a larger swarm each node is asked less often
+AT_ONCE = 64  # in a larger swarm each node is probed less often
 
 _ECHO = 8
 _REPLY = 0
@@ -30,8 +30,10 @@ _HEADER = struct.Struct("!BBHHH")  # type, code, checksum, identifier, number
 
 
 class NodeWatch:
-    """A prober of other nodes. `nodes` gives their addresses by tunnel end, `inside` calls a
-    function in the ingress sandbox, and `tell` gets the silent nodes after each change.
+    """Probes the other nodes.
+
+    `nodes` returns their addresses by VTEP, `run_in_sandbox` calls a function in the ingress
+    sandbox, and `on_change` receives the unreachable nodes after each change.
     """
 
     def __init__(
@@ -43,7 +45,7 @@ class NodeWatch:
     ) -> None:
         self._nodes = nodes
         self._inside = inside
-        self._door: socket.socket | None = None  # of one round
+        self._door: socket.socket | None = None  # open for one round
         self._tell = tell
         self._silence = Silence()
         self._next = 0
@@ -51,7 +53,7 @@ class NodeWatch:
 
     async def run(self) -> None:
         """Probe the nodes once a period, until cancelled."""
-        await self._tell(self._silence.silent)  # who was silent before this began
+        await self._tell(self._silence.silent)  # reset the state of an earlier run
         while True:
             nodes = self._nodes()
             asked = self._choose_next(nodes)
@@ -67,11 +69,11 @@ class NodeWatch:
                 await self._tell(self._silence.silent)
 
     async def _ask(self, nodes: Mapping[str, str]) -> set[str] | None:
-        """Return the tunnel ends that answer a probe; None if none could be sent."""
+        """Return the VTEPs that answer a probe; None if probing failed, which is logged."""
         try:
             await self._inside(self._open)
             return None if self._door is None else await ask(self._door, nodes)
-        except (OSError, SampanError) as error:  # no raw sockets, no such namespace: others work on
+        except (OSError, SampanError) as error:  # e.g. no raw sockets, or no namespace
             if str(error) != self._trouble:
                 log.warning(fields("overlay.nobody_asked", why=error))
             self._trouble = str(error)
@@ -87,7 +89,7 @@ class NodeWatch:
         self._door.setblocking(False)
 
     def _choose_next(self, nodes: Mapping[str, str]) -> dict[str, str]:
-        """Return the next batch of nodes to probe, going round all of them in turn."""
+        """Return the next batch of nodes to probe, round-robin."""
         if len(nodes) <= AT_ONCE:
             return dict(nodes)
         ordered = sorted(nodes.items())
@@ -97,7 +99,7 @@ class NodeWatch:
 
 
 async def ask(door: socket.socket, nodes: Mapping[str, str]) -> set[str]:
-    """Ping each node, wait one period, and return the tunnel ends that answered."""
+    """Ping each node, wait one period, and return the VTEPs that answered."""
     token = secrets.token_bytes(16)
     ends = {address: end for end, address in nodes.items()}
     for address in ends:

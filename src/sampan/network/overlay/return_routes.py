@@ -5,9 +5,9 @@ Its sandbox therefore tracks which node each connection came through. Nothing is
 service uses the feature. Owned by the networking thread.
 
     table ip sampan_back     in the sandboxes of tasks that are in the ingress network
-      come      who comes from a node's MAC: the connection gets that node's mark
-      go        answers carry the mark of their connection, which leads them to a routing table
-                of its own: by that node's address in ingress
+      come      a connection from a node's MAC gets that node's mark
+      go        replies carry their connection's mark, which selects a routing table
+                that routes through that node's ingress address
 
 Masqueraded connections take the same route as they would without these rules.
 """
@@ -61,7 +61,7 @@ def render_return_rules(interface: str, nodes: Iterable[str]) -> str:
 
 class ReturnWays:
     def __init__(self, root: Path) -> None:
-        self._root = root  # of the sandboxes
+        self._root = root  # the directory of the sandboxes
         self._network = ""
         self._nodes: tuple[str, ...] = ()
         self._written: dict[str, tuple[str, ...]] = {}  # by container

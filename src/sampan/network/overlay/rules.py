@@ -2,12 +2,11 @@
 
     table ip sampan_mesh
       ports       proto dport : dnat to the next backend's port
-      leave       masqueraded as this node's address in the ingress network, or answers of tasks
-                  on other nodes would go astray; but for ports that keep their clients' addresses,
-                  whose tasks route replies (return_routes). Clients on this node itself have
-                  addresses that mean something here only.
-      fit         TCP is told of the smaller packets of the ingress network, as containers of such
-                  ports go by another way
+      leave       masquerades as this node's ingress address, so that tasks on other nodes reply
+                  through this node. Ports that preserve client addresses are exempt (see
+                  return_routes), except for local clients, whose addresses are valid only here.
+      fit         clamps the TCP MSS to the ingress network's MTU for those ports, because their
+                  containers' default route uses another interface
 
 A change is one transaction: new connections go to the new backends, and established ones keep
 theirs. Each node starts its round-robin at a different offset (`start`), as in `vip_rules`.

@@ -2,7 +2,7 @@
 
     table ip sampan_vip_<vni>      one per overlay network, in every sandbox that is in it; with
       served      VIP : the chain of its service                IPv6 another one of family ip6
-      to_<VIP>    dnat to the next backend (numgen: exact turns)
+      to_<VIP>    dnat to the next backend (numgen: strict round-robin)
       refused     VIPs without backends refuse at once instead of keeping clients waiting
 
 A change is one transaction: new connections go to the new backends, and conntrack keeps established
@@ -43,8 +43,10 @@ _LACKS_SYN = (  # tcp flags & syn == 0
 
 
 class _Family(Struct, frozen=True):
-    """The constants of one IP version. `destination` is offset and length in the IP header,
-    `unreachable` ICMP's code for hosts, `numbers` the first id of its sets in a transaction.
+    """The constants of one IP version.
+
+    `destination` is the address's offset and length in the IP header, `unreachable` the ICMP code
+    for an unreachable host, and `numbers` the first set id in a transaction.
     """
 
     ip: str
@@ -81,10 +83,10 @@ def make_whole_table(
     six: bool = False,
     spares_open: bool = False,
 ) -> list[NftMessage]:
-    """Return the messages that replace one network's tables. With `six`, the network has IPv6.
+    """Return the messages that replace one network's tables.
 
-    `spares_open` leaves alone the TCP connections that are older than the sandbox's connection
-    tracking, which would take them for new ones.
+    `keep_established` exempts TCP connections that are older than the sandbox's connection
+    tracking, which would otherwise treat them as new.
     """
     commands = make_removal(vni, six=six)
     for family in _list_families(six=six):
@@ -187,7 +189,7 @@ def make_removal(vni: int, *, six: bool = False) -> list[NftMessage]:
 
 
 def _list_families(*, six: bool) -> tuple[_Family, ...]:
-    """Return the IPv4 family, and with `six` the IPv6 one too."""
+    """Return the IPv4 family, and optionally the IPv6 one."""
     return (_FOUR, _SIX) if six else (_FOUR,)
 
 
@@ -203,7 +205,7 @@ def _name_chain(family: _Family, vni: int, vip: str) -> Chain:
 def _make_balancer(
     family: _Family, chain: Chain, backends: Sequence[str], start: int, number: int
 ) -> list[NftMessage]:
-    """Return the messages for a service's balancing rule, whose map has the id `number`."""
+    """Return the messages for a service's balancing rule, whose map has the id `set_id`."""
     first = start % len(backends)
     addresses = [family.pack(backend) for backend in (*backends[first:], *backends[:first])]
     if len(addresses) == 1:

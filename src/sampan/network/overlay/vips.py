@@ -6,8 +6,8 @@ a service that lost a backend are dropped from connection tracking, or they woul
 backend.
 
 When hundreds of tasks start in a network, each sandbox would be written once for each task. So
-writing many sandboxes is followed by a pause. New backends wait for its end (`catch_up`); a lost
-backend is removed at once.
+writing many sandboxes is followed by a cooldown. New backends are deferred until it ends
+(`catch_up`); a lost backend is removed at once.
 
 `Channels` keeps a netfilter socket into each sandbox open, since closing one costs several times
 what a change does. An open socket keeps its namespace alive, so it is closed before the sandbox.
@@ -38,7 +38,7 @@ WRITERS = 8
 FEW = 16  # writes to at most this many sandboxes are never postponed
 REST = 9  # the delay after a write, as a multiple of the write's duration
 LONGEST_REST_S = 2.0  # the maximum delay, also used after a failure
-_BUFFER_BYTES = 1 << 20  # a bound, not a reservation
+_BUFFER_BYTES = 1 << 20  # a limit, not an allocation
 
 
 class Channels:
@@ -87,13 +87,14 @@ class VirtualAddresses:
         self._round = 0
         self._writers = ThreadPoolExecutor(WRITERS, thread_name_prefix="vips")
         self._channels = Channels()
-        self._late: set[str] = set()  # networks that have more backends than sandboxes know
+        self._late: set[str] = set()  # networks whose rules still have to be written
         self._failed: set[str] = set()  # containers whose last write failed
         self._rests_until = 0.0
 
     def set(self, network_id: str, served: Served, sandboxes: Mapping[str, Path]) -> None:
-        """Store a network's services and write their rules into `sandboxes` (by container);
-        additions to a large network may be postponed.
+        """Store a network's services and write their rules into `sandboxes` (by container id).
+
+        Additions to a large network may be deferred. A failed write is logged and deferred too.
         """
         old = self._networks.get(network_id)
         self._networks[network_id] = served
@@ -212,8 +213,9 @@ class VirtualAddresses:
 
 
 def choose_first_backend(container_id: str, number: int) -> int:
-    """Return a sandbox's first backend after the change `number`. The kernel counts from 0 after
-    each change, which would favour the first backends.
+    """Return the round-robin offset of a sandbox for this generation of its rules.
+
+    The kernel counts from 0 after each change, which would favour the first backends.
     """
     return int.from_bytes(hashlib.sha256(f"{container_id}{number}".encode()).digest()[:4], "big")
 

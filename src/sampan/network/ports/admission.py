@@ -2,7 +2,7 @@
 
 This is `publish-mode: firewall`. A packet that is translated on arrival is forwarded, and never
 meets the input rules of ufw or firewalld. So in this mode only packets from the loopback interface
-and from our bridges are translated, and a connection's first packet goes round twice:
+and from our bridges are translated, and a connection's first packet passes through netfilter twice:
 
     eth0 -> prerouting (not translated) -> the host's input rules -> admit: a copy to lo, drop
     lo   -> retrack -> prerouting (translated) -> forward -> the container
@@ -44,7 +44,7 @@ table {ip} {table} {{
 }}
 """
 ADMIT_CHAIN = "admit"
-EXEMPT = "iif != lo iifname != @bridges accept"  # stands first in the chain that translates
+EXEMPT = "iif != lo iifname != @bridges accept"  # the first rule of the DNAT chain
 SETS = {"ports": "gated", "addrports": "addrgated"}  # by the map whose keys they repeat
 
 

@@ -30,7 +30,7 @@ _MOST_NAMED = 10
 def describe_exposure(table: str = "") -> str:
     """Return a sentence on the ports that are open in spite of a firewall, or "" if there are none.
 
-    `table` is one engine's; by default all engines count. Blocks, and needs root.
+    `table` selects one engine; by default all engines are checked. Blocks, and needs root.
     """
     chains = nfchains.list_chains()
     ungated = [
@@ -50,7 +50,7 @@ def describe_exposure(table: str = "") -> str:
 
 
 def _name_firewall(chains: Chains) -> str:
-    """Return the name of the firewall that guards the host's own ports; "" if none does."""
+    """Return the name of the firewall that filters the host's own ports; "" if none does."""
     if Chain("ip", "filter", "ufw-user-input") in chains:
         return "ufw"
     if any(chain.table == "firewalld" for chain in chains):

@@ -4,9 +4,9 @@ Owned by the networking thread. The complete desired state is kept here, so the 
 rewritten at any time in one transaction. Each incremental change is one transaction; if it fails
 (for example after a ruleset flush), the tables are rewritten.
 
-At daemon start, the tables may exist and serve running containers. They are kept (`held`), and only
-added to, until the state is restored; `release` then replaces them in one transaction. The IPv6
-table exists exactly while a bridge has an IPv6 subnet and IPv6 rules are enabled (`six`).
+At daemon start, the tables may exist and serve running containers. They are kept, and only added
+to, until the state is restored; `finish_restore` then replaces them in one transaction. The IPv6
+table exists exactly while a bridge has an IPv6 subnet and IPv6 rules are enabled.
 
 Third-party forward chains are opened for our bridges by `foreign_chains` (nftables),
 `legacy_chains` (iptables-legacy) and `firewalld`.
@@ -60,12 +60,12 @@ class Firewall:
         self._links: set[LinkRule] = set()
         self._held = False
         self._has_ipv6_table = False  # the IPv6 table is there
-        self._failed = False  # the tables aren't what they should be
+        self._failed = False  # the last rewrite failed
         self._legacy = LegacyChains(table)
         self._foreign = ForeignChains(table, iptables=not self._legacy.leads)
 
     def start(self) -> None:
-        """Write the tables, or keep a previous daemon's tables until `release`."""
+        """Write the tables, or keep a previous daemon's tables until `finish_restore`."""
         if self._gated:
             self._prepare_admission()
         present = {family for family, name in list_tables() if name == self._table}
@@ -75,7 +75,7 @@ class Firewall:
             self._write_all()
             return
         for family in (IPV4, IPV6) if self._has_ipv6_table else (IPV4,):
-            self._nft.translate(self._render_frame(family))  # what is there is only added to
+            self._nft.translate(self._render_frame(family))  # twin only: the real table stays
 
     def _prepare_admission(self) -> None:
         """Test the `admission` rules in the twin, and loosen lo's reverse path filter.
@@ -99,12 +99,12 @@ class Firewall:
             self._write_all()
 
     def close_forwarding(self, version: int) -> None:
-        """Make the host forward only packets that a rule accepts, ours or somebody else's."""
+        """Make the host forward only packets that a rule accepts (forward policy drop)."""
         if version == IPV6.version and not self._six:
             return
         family = IPV6.ip if version == IPV6.version else IPV4.ip
         (self._legacy if self._legacy.leads else self._foreign).close(family)
-        if self._bridges:  # known before forwarding was switched on, as at a start
+        if self._bridges:  # added before forwarding was enabled, as at daemon start
             self._open_others()
 
     def add_bridge(self, bridge: BridgeRules) -> None:
@@ -115,8 +115,9 @@ class Firewall:
         self._open_others()
 
     def add_bridges(self, bridges: Iterable[BridgeRules]) -> None:
-        """Add the rules of many bridges in one transaction. If it fails, add none, and leave them
-        to `add_bridge`.
+        """Add the rules of many bridges in one transaction.
+
+        A failure is only logged: no bridge is added, and `add_bridge` adds them individually.
         """
         fresh = [bridge for bridge in bridges if self._bridges.get(bridge.name) != bridge]
         if not fresh:
@@ -133,7 +134,7 @@ class Firewall:
         self._open_others()
 
     def _record_bridges(self, bridges: Sequence[BridgeRules]) -> str:
-        """Add the bridges to the wanted state, and return the commands that write their rules."""
+        """Add the bridges to the desired state, and return the commands that write their rules."""
         self._bridges |= {bridge.name: bridge for bridge in bridges}
         commands = self._render_bridges(IPV4, "add", bridges)
         if self._has_ipv6_table:
@@ -233,7 +234,7 @@ class Firewall:
         self._commit("".join(render_link_element(self._table, "delete", link) for link in gone))
 
     def repair(self, *, own: bool) -> None:
-        """Repair our rules after an external change. With `own`, also rewrite our tables."""
+        """Repair our rules after an external change. Optionally rewrite our tables too."""
         if own and not self._held:
             log.warning(fields("firewall.restored", table=self._table))
             self._write_all()
@@ -241,8 +242,9 @@ class Firewall:
             self._open_others()
 
     def repair_unwatched(self) -> None:
-        """Repair the rules whose changes send no notice: iptables-legacy's, firewalld's, and our
-        tables after a failure.
+        """Repair the rules whose changes cause no notification.
+
+        Those are iptables-legacy's, firewalld's, and our tables after a failed write.
         """
         if self._failed and not self._held:
             self._write_all()
@@ -253,7 +255,7 @@ class Firewall:
             self._firewalld.trust(self._bridges, keep=self._held)
 
     def remove(self) -> None:
-        """Take everything of ours out of the ruleset."""
+        """Remove our tables, and our rules in third-party firewalls."""
         self._bridges.clear()
         self._ports.clear()
         self._links.clear()
@@ -274,7 +276,7 @@ class Firewall:
     def _commit(self, commands: str) -> None:
         """Apply commands to our tables; if they are refused, rewrite the tables.
 
-        While a previous daemon's tables are held, a refusal is only logged.
+        While a previous daemon's tables are kept, a rejection is only logged.
         """
         if not commands:
             return
@@ -284,7 +286,7 @@ class Firewall:
         try:
             self._nft.run(commands)
         except RulesetRefused as failure:
-            if self._held:  # what an earlier daemon left differs: `release` sets it right
+            if self._held:  # the old tables differ; `finish_restore` replaces them
                 log.info(fields("firewall.held", table=self._table, reason=failure.message))
                 return
             log.warning(fields("firewall.rewritten", table=self._table, reason=failure.message))

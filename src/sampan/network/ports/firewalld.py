@@ -1,7 +1,7 @@
 """Put our bridges into firewalld's zone `trusted`, so that containers can send.
 
 No rule of ours could help: packets never return from firewalld's zones. The setting lasts until
-firewalld ends, and is then made again. A bridge that has another zone keeps it. Published ports
+firewalld exits, and is then applied again. A bridge that has another zone keeps it. Published ports
 work without this.
 """
 
@@ -21,7 +21,10 @@ _LIMIT_S = 10.0
 
 
 def call_zones(method: str, *arguments: str) -> str:
-    """Call firewalld's zone interface with string arguments; return busctl's output."""
+    """Call firewalld's zone interface with string arguments; return busctl's output.
+
+    Raises OSError or SubprocessError.
+    """
     busctl = shutil.which("busctl")
     if busctl is None:
         raise FileNotFoundError("busctl (of systemd) is missing")
@@ -44,7 +47,7 @@ class Firewalld:
     def __init__(self, call: Callable[..., str] = call_zones) -> None:
         self._call = call
         self._trusted: set[str] = set()
-        self.failed = False  # the last time; it may just be starting
+        self.failed = False  # the last call failed; firewalld may just be starting
 
     def trust(self, bridges: Iterable[str], *, keep: bool = False) -> None:
         """Add bridges without a zone to `trusted`; unless `keep`, remove previously added others.

@@ -7,9 +7,9 @@ Unpublished ports stay closed, because our own table drops their traffic.
 iptables uses the tables `ip filter` and `ip6 filter`. They contain DOCKER-USER, which the top of
 FORWARD always jumps to. It is created if missing, and then belongs to the administrator.
 
-An engine that enables IP forwarding sets the FORWARD policy to drop (`close`). The empty chain
-`sampan-closed` records this for all engines, including later ones: the drop policy is restored
-after a ruleset flush, while an administrator's "accept" is retained.
+An engine that enables IP forwarding sets the FORWARD policy to drop (`set_policy_drop`). The empty
+chain `sampan-closed` records this for all engines, including later ones: the drop policy is
+restored after a ruleset flush, while an administrator's "accept" is retained.
 """
 
 import logging
@@ -36,7 +36,7 @@ CLOSED_CHAIN = "sampan-closed"
 _TABLE, _FORWARD = "filter", "FORWARD"  # iptables' names
 _FIREWALLD = "firewalld"
 _LEFT_ALONE = (OUR_PREFIX, _FIREWALLD)
-_HOST_IPV6 = Path("/proc/thread-self/net/if_inet6")  # missing: the kernel does without
+_HOST_IPV6 = Path("/proc/thread-self/net/if_inet6")  # missing if the kernel has no IPv6
 
 
 Chains = Mapping[Chain, ChainHook | None]
@@ -52,8 +52,8 @@ class ForeignChains:
         self._table = table
         self._iptables = iptables
         self._closed: set[str] = set()  # families whose FORWARD drops because of us
-        self.has_firewalld = False  # seen the last time; our rules are of no use there
-        self._cleaned = False  # of what an earlier version had put elsewhere
+        self.has_firewalld = False  # at the last check; our rules have no effect in its tables
+        self._cleaned = False  # the rules of earlier versions were deleted
 
     def close(self, family: str) -> None:
         """Set the policy of iptables' FORWARD chain to drop. Raises OSError."""
@@ -61,9 +61,9 @@ class ForeignChains:
         self._closed.add(family)
 
     def open_for(self, bridges: Iterable[str], *, six: bool, keep: bool = False) -> None:
-        """Make default-drop chains accept exactly these bridges. Idempotent.
+        """Make default-drop chains accept exactly these bridges; log rejected changes. Idempotent.
 
-        `six` includes IPv6; without our own IPv6 table, nothing would block unpublished ports.
+        Set `with_ipv6` only if our IPv6 table exists, or nothing would block unpublished ports.
         `keep` removes no rules, because more bridges will follow.
         """
         matches = [(way, name) for name in bridges for way in ("iifname", "oifname")]
@@ -177,7 +177,7 @@ def _run(changes: Sequence[NftMessage]) -> None:
 
 
 def _make_forward(family: str, *, closed: bool) -> list[NftMessage]:
-    """Return the messages that add iptables' FORWARD chain; if `closed`, it drops and is marked."""
+    """Return the messages that add iptables' FORWARD chain; `drops` sets and marks the policy."""
     forward = Chain(family, _TABLE, _FORWARD)
     policy = nfchains.DROP if closed else None
     return [

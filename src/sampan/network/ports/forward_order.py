@@ -1,7 +1,7 @@
-"""Choose the place of our rules in other programs' forward chains. Pure.
+"""Choose the position of our rules in other programs' forward chains. Pure.
 
-An accept in our own table doesn't overrule another chain's drop, so a chain that drops what it
-doesn't know jumps to a chain of ours, which accepts what comes from and goes to our bridges:
+An accept in our own table doesn't overrule another chain's drop, so each default-drop chain jumps
+to a chain of ours, which accepts traffic from and to our bridges:
 
     iptables' FORWARD     DOCKER-USER, ours, all the rest: Docker's order
     any other chain       its rules, ours, a last "drop all" or "reject all"
@@ -14,11 +14,11 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 USER_CHAIN = "DOCKER-USER"
-OUR_PREFIX = "sampan"  # of the tables, and so of these chains, of every engine
+OUR_PREFIX = "sampan"  # the name prefix of every engine's tables and chains
 
 
 class ForwardRule(NamedTuple):
-    """One rule of a chain, as far as it matters here."""
+    """The properties of a rule that decide where our jump goes."""
 
     jumps: str = ""  # everything goes to this chain
     ends: bool = False  # everything is dropped or rejected
@@ -36,9 +36,9 @@ def find_jump(rows: Sequence[ForwardRule], chain: str = USER_CHAIN) -> int | Non
 
 
 def place_in_iptables(rows: Sequence[ForwardRule], own: str) -> int | None:
-    """Return where to insert the jump to `own` in iptables' FORWARD; None if it is in place.
+    """Return where to insert our jump in iptables' FORWARD; None if it is already there.
 
-    If nothing jumps to DOCKER-USER yet, that jump is to be put above all.
+    If nothing jumps to DOCKER-USER yet, the caller must insert that jump at the top.
     """
     user = find_jump(rows)
     after = -1 if user is None else user
@@ -47,7 +47,7 @@ def place_in_iptables(rows: Sequence[ForwardRule], own: str) -> int | None:
 
 
 def place_in_other(rows: Sequence[ForwardRule], own: str) -> int | None:
-    """Return where to insert the jump to `own` in a native chain; None if it is in place."""
+    """Return where to insert our jump in a native chain; None if it is already there."""
     end = next((index for index, row in enumerate(rows) if row.ends), len(rows))
     while end and rows[end - 1].idle:
         end -= 1

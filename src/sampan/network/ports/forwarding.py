@@ -1,8 +1,8 @@
 """Switch on the host's IP forwarding for containers, without making the host a router.
 
 Forwarding applies to all of the host's networks. So before switching it on, we set the FORWARD
-chain's policy to drop, as dockerd does. A host that forwards already is left as it is. Functions of
-the networking thread.
+chain's policy to drop, as dockerd does. A host that forwards already is left as it is. Runs on the
+networking thread.
 """
 
 from collections.abc import Callable, Iterable
@@ -14,18 +14,17 @@ _FORWARD6 = "net/ipv6/conf/all/forwarding"
 
 
 def ensure_ipv4_forwarding(close: Callable[[int], None]) -> None:
-    """Switch IPv4 forwarding on if it is off, calling `close(4)` first."""
+    """Switch IPv4 forwarding on if it is off, calling `set_policy_drop(4)` first."""
     if read_sysctl(_FORWARD) != "1":
         close(4)
         write_sysctl(_FORWARD, "1")
 
 
 def ensure_ipv6_forwarding(close: Callable[[int], None], uplinks: Iterable[str]) -> None:
-    """Switch IPv6 forwarding on if it is off, calling `close(6)` first; `uplinks` keep accepting
-    router advertisements.
+    """Switch IPv6 forwarding on if it is off, calling `set_policy_drop(6)` first.
 
-    A forwarding kernel accepts router advertisements only where accept_ra is 2; otherwise the host
-    would lose its default route some minutes later.
+    The `uplinks` keep accepting router advertisements. A forwarding kernel accepts them only where
+    accept_ra is 2; otherwise the host would lose its default route some minutes later.
     """
     if read_sysctl(_FORWARD6) == "1":
         return

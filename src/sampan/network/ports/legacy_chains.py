@@ -1,7 +1,7 @@
 """The iptables-legacy counterpart of `foreign_chains`.
 
 Legacy rules are invisible to nftables, override ours like any other chain's, and can be changed
-only with the legacy tool. If the host's `iptables` is that tool (`leads`), DOCKER-USER and the
+only with the legacy tool. If the host's `iptables` is that tool, DOCKER-USER and the
 FORWARD drop policy are here instead of in nftables. Otherwise the tool runs only if it is installed
 and the filter table is loaded, as a dockerd may use it; a query would load the table.
 """
@@ -24,14 +24,14 @@ from sampan.network.ports.forward_order import (
 
 log = logging.getLogger(__name__)
 
-# family -> (tool, where the kernel says which of its tables are loaded; in the thread's namespace)
+# family -> (tool, the file that lists its loaded tables in the thread's namespace)
 _TOOLS = {
     "ip": ("iptables-legacy", Path("/proc/thread-self/net/ip_tables_names")),
     "ip6": ("ip6tables-legacy", Path("/proc/thread-self/net/ip6_tables_names")),
 }
 _TABLE = "filter"
 _CHAIN = "FORWARD"
-_WAIT_S = "2"  # for others who hold the tool's lock
+_WAIT_S = "2"  # while another process holds the xtables lock
 _LIMIT_S = 10.0
 _IDLE_TARGETS = frozenset({"LOG", "NFLOG"})
 
@@ -119,7 +119,7 @@ class LegacyChains:
                 _run(tool, "-D", self._own, *rule)
 
     def _place(self, tool: str, rows: Sequence[ForwardRule]) -> None:
-        """Put the jump to our chain behind that to DOCKER-USER, and delete misplaced ones."""
+        """Insert the jump to our chain after the DOCKER-USER jump, and delete misplaced ones."""
         index = place_in_iptables(rows, self._own)
         if index is None:
             return
@@ -150,12 +150,12 @@ def _read(path: Path) -> str:
     """Return the file's text, or "" if it can't be read."""
     try:
         return path.read_text()
-    except OSError:  # a kernel without the older filter
+    except OSError:  # a kernel without legacy iptables
         return ""
 
 
 def _run(tool: str, *arguments: str) -> str:
-    """Run an iptables program, waiting for its lock, and return its output."""
+    """Run an iptables program and return its output. Raises OSError or SubprocessError."""
     done = subprocess.run(
         [tool, *(() if arguments == ("--version",) else ("-w", _WAIT_S)), *arguments],
         check=True,

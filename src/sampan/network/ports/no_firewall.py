@@ -1,7 +1,7 @@
 """The firewall for `iptables: false`, which writes no rules.
 
-Relays carry published ports then (relays.py). Isolating networks and masquerading are left to the
-administrator's own rules.
+Userland proxies then serve published ports (relays.py). Isolating networks and masquerading are
+left to the administrator's own rules.
 """
 
 from collections.abc import Iterable

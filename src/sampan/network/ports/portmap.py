@@ -6,8 +6,8 @@ refused instead of left waiting.
 
 A port may be published on several addresses (0.0.0.0 and [::]); IPv6 sockets are IPv6-only.
 
-Ports chosen by us come from the kernel's ephemeral range, counting up, so that a port just given
-back isn't handed out at once. Owned by the networking thread (sockets belong to its namespace).
+Ports chosen by us come from the kernel's ephemeral range, counting up, so that a port that was just
+released isn't reused at once. Owned by the networking thread (sockets belong to its namespace).
 """
 
 import errno
@@ -33,7 +33,7 @@ _LISTEN, _BOUND = "0A", "07"  # TCP_LISTEN; an unconnected UDP socket shows TCP_
 
 
 def format_host_ip(host_ip: str) -> str:
-    """Format an address to stand before a port: IPv6 in brackets."""
+    """Format an address for use in HOST:PORT, with IPv6 in brackets."""
     return f"[{host_ip}]" if ":" in host_ip else host_ip
 
 
@@ -79,7 +79,7 @@ class HostPortsExhausted(Internal):
 
 
 class Reservation(Struct, frozen=True):
-    """One host port held; `holder` is None where the kernel has no such protocol's sockets."""
+    """A reserved host port. `holder` is the bound socket, or None (SCTP, rootless, lost port)."""
 
     proto: str
     host_ip: str
@@ -164,7 +164,7 @@ class PortReservations:
         return Reservation(proto, host_ip, port, holder)
 
     def _bind(self, proto: str, host_ip: str, port: int) -> socket.socket | None:
-        """Take the port in the kernel, and return the socket that holds it. Raises OSError."""
+        """Bind the port and return the socket; None except for TCP and UDP. Raises OSError."""
         return bind_port(proto, host_ip, port) if proto in _KINDS else None
 
     def lead(self, held: Reservation, address: str, port: int) -> None:
@@ -200,8 +200,8 @@ def bind_port(proto: str, host_ip: str, port: int) -> socket.socket:
         except OSError as error:
             if error.errno != errno.EADDRINUSE or kind != socket.SOCK_STREAM:
                 raise
-            # TIME_WAIT leftovers: with reuse they are no obstacle, but then only listening
-            # keeps others out
+            # SO_REUSEADDR allows binding despite TIME_WAIT connections, but then only listening
+            # excludes other programs
             holder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
             holder.bind((host_ip, port))
             holder.listen(0)

@@ -1,14 +1,14 @@
 """Publish container ports: host port reservations, NAT rules and conntrack cleanup.
 
 Owned by the networking thread. A port is reserved before its rule is written and released after
-its rule is gone; what is published keeps its reservation even while it leads nowhere (its network
+its rule is gone; a published port keeps its reservation even while it has no target (its network
 was disconnected).
 
 A port published on all of the host's IPv4 addresses is published on all of the IPv6 ones too, if
 the host has any. Relays (userland_proxy.py) carry what rules can't translate: clients on the host's
 own ::1, link-local addresses, and IPv6 clients of a container without IPv6.
 
-    NodeNetworking.publish      changes to the networking thread, and starts relays
+    NodeNetworking.publish      switches to the networking thread, and starts relays
     SandboxController.publish   chooses the container's and the host's address
     PortPublisher.publish       reserves the host's ports
     Firewall.add_ports          writes the rules
@@ -42,10 +42,10 @@ from sampan.network.ports.ruleset import IPV4, IPV6, PortRule
 
 log = logging.getLogger(__name__)
 
-_HOST_IPV6 = Path("/proc/thread-self/net/if_inet6")  # missing: the kernel does without
+_HOST_IPV6 = Path("/proc/thread-self/net/if_inet6")  # missing if the kernel has no IPv6
 _LOOPBACK6 = "0" * 31 + "1 "
 _RELAYED = frozenset({"tcp", "udp"})
-_ANY_PORT = 1 << 16  # more choice than any range has
+_ANY_PORT = 1 << 16  # larger than any requested range
 
 
 class PortTarget(NamedTuple):
@@ -122,7 +122,7 @@ class PortPublisher:
         Raises PortAllocated, PortTaken, HostPortsExhausted or Unsupported.
         """
         six = has_host_ipv6()
-        taken: dict[int, list[Reservation]] = {}  # by the request's place
+        taken: dict[int, list[Reservation]] = {}  # by request index
         with ExitStack() as undo:
             for index in sorted(
                 range(len(requests)), key=lambda index: _count_choices(requests[index])
@@ -157,7 +157,7 @@ class PortPublisher:
         requests: Sequence[PortRequest],
         default_host_ip: str,
     ) -> tuple[PublishedPort, ...]:
-        """Publish `requests` for `heir`, taking over the matching ports of `source`.
+        """Publish `requests` for `successor`, taking over the matching ports of `source`.
 
         Those ports switch in one transaction, and open connections keep their target. The other
         ports of `source` are withdrawn. Raises the errors of `publish`.
@@ -188,8 +188,9 @@ class PortPublisher:
         return publication.describe()
 
     def _select_reachable(self, proto: str, addresses: list[str]) -> list[str]:
-        """Return the host addresses from which a rule or a relay can carry the protocol. Raises
-        Unsupported for none.
+        """Return the host addresses on which a rule or a relay can serve the protocol.
+
+        Raises Unsupported if there are none.
         """
         reachable = [
             address
@@ -232,7 +233,7 @@ class PortPublisher:
             undo.pop_all()
 
     def _lead(self, publication: Publication, target: PortTarget) -> None:
-        """Redirect the published ports to a new target, and forget their old flows."""
+        """Redirect the published ports to a new target, and delete their tracked UDP flows."""
         old = publication.rules()
         publication.target = target
         fresh = publication.rules()
@@ -247,7 +248,7 @@ class PortPublisher:
         self._forget_flows(publication)
 
     def _tell_targets(self, publication: Publication) -> None:
-        """Tell the reservations where their ports lead."""
+        """Set each reservation's forwarding target, which only a rootless engine uses."""
         ipv4, ipv6 = publication.target
         for held, port in publication.ports:
             self._reservations.lead(held, (ipv6 or ipv4) if ":" in held.host_ip else ipv4, port)
@@ -334,7 +335,11 @@ def has_host_ipv6() -> bool:
 def choose_host_addresses(
     request: PortRequest, target: PortTarget, default: str, *, six: bool = True
 ) -> list[str]:
-    """Return the host's addresses for a published port; with `six` the host has IPv6."""
+    """Return the host addresses on which to publish a port.
+
+    Raises Unsupported if neither a rule nor a relay can reach the container from the requested
+    address.
+    """
     address = ip_address(request.host_ip or default)
     chosen = str((address.ipv4_mapped or address) if isinstance(address, IPv6Address) else address)
     relayed = request.proto in _RELAYED

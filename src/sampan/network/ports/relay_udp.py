@@ -31,7 +31,7 @@ class Flow(Struct):
 
 
 class UdpRelay:
-    """A UDP proxy that owns the socket `door`. `target` gives the container's address, or ""."""
+    """A UDP proxy that owns `listener`. `target` gives the container's address, or ""."""
 
     def __init__(
         self, door: socket.socket, port: int, target: Callable[[], str], slots: SocketSlots
@@ -72,7 +72,7 @@ class UdpRelay:
             flow = self._find_flow((client, spoken_to))
             if flow:
                 flow.heard_at = time.monotonic()
-                with suppress(OSError):  # nobody listens there: as lost as any packet
+                with suppress(OSError):  # e.g. the port is closed; UDP may drop packets
                     flow.socket.send(data)
 
     def _find_flow(self, key: tuple[Client, bytes]) -> Flow | None:
@@ -105,12 +105,12 @@ class UdpRelay:
         kind = (socket.IPPROTO_IPV6, socket.IPV6_PKTINFO)
         if not self._six:
             kind = (socket.IPPROTO_IP, _IP_PKTINFO)
-            spoken_to = bytes(4) + spoken_to[4:]  # by whatever interface leads to the client
+            spoken_to = bytes(4) + spoken_to[4:]  # let routing choose the interface
         extra = [(*kind, spoken_to)] if spoken_to else []
         for _ in range(_BURST):
             try:
                 data = flow.socket.recv(_PACKET_BYTES)
-            except OSError:  # nothing more, or "nobody listens there"
+            except OSError:  # no more packets, or ICMP port unreachable
                 return
             flow.heard_at = time.monotonic()
             with suppress(OSError):
@@ -123,7 +123,7 @@ class UdpRelay:
         self._sweep = self._loop.call_later(IDLE_S, self._drop_idle) if self._flows else None
 
     def _drop(self, key: tuple[Client, bytes]) -> None:
-        """Close the client's flow, and give its slot back."""
+        """Close the client's flow, and release its slot."""
         flow = self._flows.pop(key)
         self._loop.remove_reader(flow.socket)
         flow.socket.close()

@@ -15,8 +15,10 @@ Doors = tuple[Iterable[tuple[socket.socket, int]], Callable[[socket.AddressFamil
 
 
 class Relays:
-    """The relays of all containers, on the event loop. `doors` gives a container's listening
-    sockets; with `everywhere`, IPv4 needs relays too.
+    """The relays of all containers, on the event loop.
+
+    `open_listeners` returns a container's listening sockets. With `relays_ipv4`, IPv4 ports need
+    relays too.
     """
 
     def __init__(self, doors: Callable[[str], Awaitable[Doors]], *, everywhere: bool) -> None:
@@ -34,7 +36,7 @@ class Relays:
     async def follow(self, container_id: str, told: Mapping[int, int]) -> None:
         """Start and stop relays to match the container's ports; unchanged relays keep running.
 
-        `told` maps ports to PROXY protocol versions.
+        `proxy_protocols` maps ports to PROXY protocol versions.
         """
         doors, target = await self._doors(container_id)
         known = self._relays.get(container_id, {})
@@ -57,7 +59,7 @@ class Relays:
             await relay.aclose()
 
     async def retire(self, container_id: str) -> None:
-        """Make the container's relays take no more clients; TCP connections last until `stop`."""
+        """Stop accepting clients and close the UDP relays; TCP connections last until `stop`."""
         relays = self._relays.get(container_id, {})
         for key, relay in list(relays.items()):
             if isinstance(relay, Relay):

@@ -17,7 +17,7 @@ from sampan.network.ports.firewall import Firewall
 
 log = logging.getLogger(__name__)
 
-_SETTLE_S = 0.2  # after a foreign change, for the rest of it to come
+_SETTLE_S = 0.2  # wait for the rest of a foreign change
 _SILENT_CHECK_S = 30.0
 
 Call = Callable[..., Awaitable[Any]]  # runs a function on the networking thread
@@ -48,7 +48,8 @@ class RuleRepairs:
         await asyncio.gather(*tasks, return_exceptions=True)
 
     def _on_change(self) -> None:
-        """Read the ruleset's change notices, and start a repair if our rules may be affected."""
+        """Read the ruleset's change notifications, and start a repair if our rules may be affected.
+        """
         change = self._watch.drain()
         self._damaged |= change.lost_notices or self._table in change.tables
         self._rearranged |= bool(change.structure)
@@ -56,7 +57,7 @@ class RuleRepairs:
             self._repair = asyncio.get_running_loop().create_task(self._put_right())
 
     async def _put_right(self) -> None:
-        """Repair the firewall after short pauses, until no more damage is reported."""
+        """Repair the firewall after a debounce delay, until no change is pending; log failures."""
         try:
             while self._damaged or self._rearranged:
                 await asyncio.sleep(_SETTLE_S)
@@ -68,7 +69,7 @@ class RuleRepairs:
             self._repair = None
 
     async def _repair_unwatched(self) -> None:
-        """Periodically repair the firewall rules whose changes send no notices."""
+        """Periodically repair the firewall rules whose changes send no notifications."""
         while True:
             await asyncio.sleep(_SILENT_CHECK_S)
             try:

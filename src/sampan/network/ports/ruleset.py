@@ -1,12 +1,12 @@
-"""The text of our nftables table, for IPv4 and for its IPv6 twin. Pure; `firewall` runs it.
+"""The text of our nftables table, for IPv4 and for IPv6. Pure; `firewall` runs it.
 
-    set bridges, internal, intra, subnets          who we are
+    set bridges, internal, intra, subnets          our bridges and their subnets
     map ports     { proto . port : addr . port }          published on all addresses
     map addrports { addr . proto . port : addr . port }   published on one address
-    map sources   { subnet : addr }        the host's address that a subnet goes out with
-    set trusted   { interface . bridge }   from here published ports answer at their containers too,
-    set direct    { addr . proto . port }  which are these
-    set links     { addr . addr . proto . port }   open between containers that are closed otherwise
+    map sources   { subnet : addr }        the SNAT address of a subnet
+    set trusted   { interface . bridge }   interfaces that may address containers directly,
+    set direct    { addr . proto . port }  at these published ports
+    set links     { addr . addr . proto . port }   open between otherwise isolated containers
     guard        raw prerouting   containers neither reach nor pose as loopback (route_localnet!)
     prerouting, output            to local addresses: addrports, then ports
     input                         nothing from the set `sealed`, whose subnets may be others' too
@@ -95,7 +95,7 @@ table {ip} {table} {{
 
 
 class Family(Struct, frozen=True):
-    """One address family in nft's words; `any` is the address that means all of the host's."""
+    """One address family in nft syntax; `any` is the address that means all of the host's."""
 
     ip: str
     address: str
@@ -150,7 +150,7 @@ class PortRule(Struct, frozen=True):
 
 
 class LinkRule(Struct, frozen=True):
-    """A container that may open connections to a port of another one, whatever its bridge says."""
+    """A container that may open connections to a port of another one, even with `icc` off."""
 
     proto: str
     source_ip: str

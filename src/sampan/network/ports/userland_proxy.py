@@ -5,8 +5,8 @@ process per port), and all clients of `proxy_protocol` ports. It uses the socket
 ports; translated packets never reach them. A relay runs on the event loop and costs nothing while
 idle. It stops and restarts with the daemon; the rules don't depend on it.
 
-The PROXY protocol (haproxy.org, proxy-protocol.txt) names the client to the program behind a relay,
-once, before the client's bytes: version 1 in a line of text, version 2 in a binary header.
+The PROXY protocol (haproxy.org, proxy-protocol.txt) sends the client's address to the upstream
+program, once, before the client's bytes: version 1 in a line of text, version 2 in a binary header.
 """
 
 import asyncio
@@ -24,15 +24,17 @@ log = logging.getLogger(__name__)
 
 CONNECT_S = 10.0
 RETRY_S = 1.0
-REFUSED_S = 5.0  # a container that has just started may not listen yet: clients wait so long
+REFUSED_S = 5.0  # a container that has just started may not be listening yet
 _SIGNATURE = b"\r\n\r\n\0\r\nQUIT\n"
 _VERSION_AND_COMMAND = 0x21  # 2, PROXY
 _STREAM = {4: 0x11, 6: 0x21}  # TCP over IPv4, IPv6
 
 
 class Relay:
-    """A TCP proxy that owns the listening socket `door`. `target` gives the container's address, ""
-    for none; `tells` is the version of the PROXY protocol, 0 for none.
+    """A TCP proxy that owns the listening socket `listener`.
+
+    `target` returns the container's address, or "". `proxy_protocol` is the PROXY protocol version,
+    or 0 for none.
     """
 
     def __init__(
@@ -87,7 +89,7 @@ class Relay:
         task.add_done_callback(self._release)
 
     def _release(self, task: "asyncio.Task[None]") -> None:
-        """Forget a finished client's task, and give its slot back."""
+        """Forget a finished client's task, and release its slot."""
         self._clients.discard(task)
         self._slots.give()
 

@@ -18,7 +18,7 @@ from sampan.network.rootless.keeper_link import KeptPorts
 
 
 class Boundary:
-    """Create it in the host's namespace. `host` is for the networking thread."""
+    """Access to both namespaces. Create it in the host's; `host` is for the networking thread."""
 
     def __init__(self, netns: Path) -> None:
         self._netns = netns
@@ -29,7 +29,7 @@ class Boundary:
         self.ports = KeptPorts(netns)
 
     def enter(self) -> None:
-        """Move the calling thread into the engine's namespace for good."""
+        """Move the calling thread into the engine's namespace permanently."""
         move_into(open_netns(self._netns))
         with Netlink() as netlink:
             netlink.execute(set_up(sandbox.LOOPBACK_INDEX))
@@ -41,14 +41,14 @@ class Boundary:
         return self._inside.submit(sandbox.open_socket, path, family, kind).result()
 
     def close(self, *, end: bool) -> None:
-        """Disconnect from the keeper; with `end`, stop it, which closes all ports and egress."""
+        """Disconnect from the keeper; `stop_keeper` also closes all ports and egress."""
         self.ports.close(end=end)
         self._inside.shutdown()
         self.host.close()
         self._routes.close()
 
     def find_host_address(self) -> str:
-        """Return the host's IPv4 address on its default route, or "". Any thread may ask."""
+        """Return the host's IPv4 address on its default route, or "". Thread-safe."""
         with self._asking:
             ways = [way.index for way in self._routes.routes() if way.destination.prefixlen == 0]
             addresses = self._routes.addresses(ways[0], version=4) if ways else []

@@ -11,7 +11,7 @@ may be older than its daemon, so these must keep their meaning:
 
     hello                                          [pid, why there is no egress]
     hold PROTO HOST_IP PORT                        [errno]; 0 also if the port is held already
-    lead PROTO HOST_IP PORT ADDRESS TARGET_PORT    carry the port's clients there
+    lead PROTO HOST_IP PORT ADDRESS TARGET_PORT    forward the port's clients there
     release PROTO HOST_IP PORT
     sweep                                          release all that this connection didn't hold
 
@@ -43,7 +43,7 @@ PortKey = tuple[str, str, int]  # protocol, host address, host port
 
 
 class _Port:
-    """A bound port of the host; it takes clients from the first `lead` on."""
+    """A bound port of the host; it accepts clients once it has a target."""
 
     def __init__(self, door: socket.socket) -> None:
         self._door = door
@@ -88,7 +88,7 @@ class Keeper:
                         await self._loop.sock_sendall(daemon, json.dumps(answer).encode())
 
     async def _answer(self, request: list[object], held: set[PortKey]) -> list[object]:
-        """Carry out one request; `held` has the ports that its connection asked for."""
+        """Handle one request, and update the connection's `requested_ports`."""
         match request:
             case ["hello"]:
                 await self._uplink.settled.wait()

@@ -1,6 +1,6 @@
 """The daemon's connection to the keeper, and the ports that it has there.
 
-A thread of its own adopts the keeper of an earlier daemon or starts one, and replaces one that ends
+A dedicated thread adopts the keeper of an earlier daemon or starts one, and replaces one that exits
 or hangs. The new keeper is given all ports again. Calls come from the networking thread.
 """
 
@@ -32,7 +32,7 @@ END_S = 5.0
 
 
 class KeptPorts(PortReservations):
-    """Host ports that the keeper holds and carries. Create it in the host's network namespace."""
+    """Host ports that the keeper binds and proxies. Create it in the host's network namespace."""
 
     def __init__(self, netns: Path) -> None:
         super().__init__()
@@ -66,7 +66,7 @@ class KeptPorts(PortReservations):
 
     def lead(self, held: Reservation, address: str, port: int) -> None:
         key = (held.proto, held.host_ip, held.port)
-        with self._lock, suppress(OSError):  # the next keeper is told
+        with self._lock, suppress(OSError):  # `_connect` replays it to the next keeper
             self._targets[key] = (address, port)
             self._ask("lead", *key, address, port)
 
@@ -83,7 +83,7 @@ class KeptPorts(PortReservations):
             self._ask("sweep")
 
     def close(self, *, end: bool) -> None:
-        """Disconnect, so that later releases change nothing; with `end` the keeper ends."""
+        """Disconnect, so that later releases change nothing; optionally stop the keeper."""
         self._closed.set()
         with self._lock:
             if self._channel is None:
@@ -96,7 +96,7 @@ class KeptPorts(PortReservations):
                 self._socket.unlink(missing_ok=True)
 
     def _ask(self, *request: object) -> list[Any]:  # Any: JSON
-        """Send a request and return its answer; kill a keeper that fails. Raises OSError."""
+        """Send a request and return its response; kill a keeper that fails. Raises OSError."""
         if self._channel is None:
             raise ConnectionResetError("the port keeper process is being replaced")
         try:

@@ -1,7 +1,7 @@
 """Keep pasta or slirp4netns running, which connect the engine's network namespace to the outside.
 
 Both read packets from an interface in the namespace and open ordinary sockets on the host for them.
-Neither may lead to the host's loopback or open ports: the keeper does that.
+Neither may reach the host's loopback or forward ports: the keeper does that.
 """
 
 import asyncio
@@ -20,7 +20,7 @@ RETRY_S = 1.0
 LONGEST_RETRY_S = 30.0
 START_S = 10.0
 TUN = Path("/dev/net/tun")
-# The addresses are of 192.0.0.0/24, which is for single links (RFC 6890): the usual 10.0.2.0/24
+# The addresses are from 192.0.0.0/24, which is for single links (RFC 6890): the usual 10.0.2.0/24
 # would hide the network of many virtual machines.
 _ARGUMENTS = {
     "pasta": "--foreground --quiet --config-net --ns-ifname tap0 --mtu 65520 --ipv4-only"
@@ -35,7 +35,10 @@ OnHost = Callable[[Callable[[], Process]], Awaitable[Process]]  # calls in the h
 
 
 class Uplink:
-    """The supervisor of pasta or slirp4netns. Once `settled`, `problem` is the failure or ""."""
+    """The supervisor of pasta or slirp4netns.
+
+    Once `status_known` is set, `problem` is the failure, or "".
+    """
 
     def __init__(self, netns: Path, on_host: OnHost) -> None:
         self._netns = netns
@@ -87,7 +90,7 @@ class Uplink:
 
 
 async def _await_route(ended: asyncio.Event) -> bool:
-    """Wait for a default route in this namespace; return False if the program ends or hangs."""
+    """Wait for a default route in this namespace; return False if the program exits or hangs."""
     with suppress(TimeoutError), Netlink() as netlink:
         async with asyncio.timeout(START_S):
             while not ended.is_set():
