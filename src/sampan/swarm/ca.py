@@ -156,8 +156,9 @@ def sign(
 ) -> bytes:
     """Issue a node's PEM certificate. Raises BadRequest for an invalid or non-EC CSR.
 
-    `life` is raised to at least an hour, but the certificate never outlives its root. A `backdated`
-    certificate is valid from the root's start, so it remains valid after a fast clock is corrected.
+    `lifetime` is raised to at least an hour, but the certificate never outlives its root. A
+    `backdated` certificate is valid from the root's start, so it remains valid after a fast clock
+    is corrected.
     """
     try:
         wanted = x509.load_pem_x509_csr(csr)
@@ -274,7 +275,7 @@ def is_signed_by(certificate: bytes, root_certificate: bytes) -> bool:
 
 
 def choose_renewal(certificate: bytes, chance: random.Random, issued_s: int = 0) -> datetime:
-    """Return a random moment between half and four fifths of the certificate's life."""
+    """Return a random time between 50% and 80% of the certificate's lifetime."""
     parsed = x509.load_pem_x509_certificate(certificate)
     begin = max(parsed.not_valid_before_utc + CLOCK_SKEW, datetime.fromtimestamp(issued_s, UTC))
     life = parsed.not_valid_after_utc - begin

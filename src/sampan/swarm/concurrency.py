@@ -1,4 +1,4 @@
-"""Ending asyncio tasks, running work until the first part ends, and reading streams of lines."""
+"""Cancel asyncio tasks, race awaitables, and split streams into lines."""
 
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Iterable
@@ -6,7 +6,7 @@ from typing import Any
 
 
 async def cancel_all(tasks: Iterable[asyncio.Future[Any]]) -> None:
-    """Cancel the tasks and wait for their end, ignoring their errors."""
+    """Cancel the tasks and wait until they finish, ignoring their errors."""
     tasks = list(tasks)
     for task in tasks:
         task.cancel()
@@ -14,7 +14,8 @@ async def cancel_all(tasks: Iterable[asyncio.Future[Any]]) -> None:
 
 
 async def run_until_first(*works: Awaitable[object]) -> int:
-    """Run all until one ends, cancel the others, and return its index or raise its error."""
+    """Run until the first one finishes, cancel the others, and return its index or raise its error.
+    """
     tasks = [asyncio.ensure_future(work) for work in works]
     try:
         await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
@@ -27,7 +28,7 @@ async def run_until_first(*works: Awaitable[object]) -> int:
 
 
 async def split_lines(chunks: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
-    """Yield the complete lines of a stream, however long, without their ends."""
+    """Yield the complete lines of a stream, however long, without newlines."""
     rest: list[bytes] = []
     async for chunk in chunks:
         first, *lines = chunk.split(b"\n")

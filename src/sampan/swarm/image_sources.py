@@ -1,12 +1,13 @@
 """Finds the nodes that have a task's image; every manager derives that from the tasks.
 
-    somebody has it already                  any of these
-    several nodes need it at the same time   the first fetches it from its registry, the others wait
-                                             for that one
-    nobody                                   the registry
+    some nodes already have it               any of those nodes
+    several nodes need it at the same time   the first pulls it from the registry; the others wait
+                                             for that node
+    no node has it                           the registry
 
-A node has an image if it got as far with a task of the same service and version, or, where the
-image is named by its digest, of any service with the same registry credentials or with none.
+A node has an image if it has prepared a task of the same service and version. If the image is
+pinned by digest, a task of any service with the same registry credentials, or with none, counts
+too.
 """
 
 import random
@@ -26,11 +27,11 @@ from sampan.swarm.store.interface import ObjectMissing, Store
 from sampan.swarm.store.tables import Tables
 from sampan.swarm.volume_moves import get_exchange_address
 
-MOST = 3  # to try before the registry
+MOST = 3  # nodes to try before the registry
 
 
 class ImageAsked(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """A question about a task's image. `node` is set when one node asks on behalf of another.
+    """A query about a task's image. `node` is set when one node asks on behalf of another.
 
     `by_id` asks for the image with the task's image id, whatever the task's image name means now.
     """
@@ -96,13 +97,13 @@ def _list_holders(tables: Tables, task: Task) -> Iterator[tuple[Task, ImageHolde
 
 
 def _has_image(task: Task) -> bool:
-    """Return whether the task has come far enough that its node must have its image."""
+    """Return whether the task has progressed far enough that its node must have its image."""
     state = task.status.state
     return TaskState.READY <= state <= TaskState.RUNNING or task.status.container is not None
 
 
 def check_private(tables: Tables, task: Task) -> None:
-    """Raise Denied if other services have credentials for the image and this one has others."""
+    """Raise Denied if other services have credentials for the image and this one's differ."""
     image = get_container_spec(task).Image
     own = _get_auth(tables, task)
     known = {

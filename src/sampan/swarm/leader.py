@@ -30,7 +30,7 @@ from sampan.swarm.reconciler import Reconciler
 log = logging.getLogger(__name__)
 
 AGAIN_S = 1.0  # before a component that failed is started again
-STOP_S = 15.0  # for all components to end; etcd is given 5
+STOP_S = 15.0  # for all components together; etcd gets 5 s
 STUCK_NS = 60 * NANOS
 
 
@@ -50,7 +50,7 @@ class Routine(Struct, frozen=True):
 
 
 class ComponentSupervisor:
-    """Components that run side by side; one that fails is started again."""
+    """Runs components concurrently, and restarts any that fails."""
 
     def __init__(self) -> None:
         self._tasks: list[asyncio.Task[None]] = []
@@ -99,7 +99,7 @@ async def _keep_running(component: SwarmComponent, name: str) -> None:
 class Leadership:
     """Starts and stops the leader's components. `status` is None while etcd doesn't answer.
 
-    `rest` waits for as long as a known leader is unlikely to have changed.
+    `idle_wait` waits for as long as a known leader is unlikely to have changed.
     """
 
     def __init__(
@@ -137,6 +137,7 @@ class Leadership:
                 await self._ask()
                 now = asyncio.get_running_loop().time()
                 led_at = now if self.leads else led_at
+                # Restarting components discards their work, so ride out a short election.
                 is_unsure = led and not self.leader and now < led_at + self._members.grace_s
                 if self.leads and not led:
                     log.info("this manager leads")
@@ -148,13 +149,13 @@ class Leadership:
                 if led and (stuck := crew.find_stuck()):
                     log.error(fields("giving up the lead: no progress", component=stuck))
                     await crew.stop()
-                    with suppress(SampanError):  # no other manager is there
+                    with suppress(SampanError):  # with no other manager, restart locally
                         await self._hand_over()
                     led = False
                 await asyncio.sleep(self._members.period_s)
                 if self._rest and self.leader and led == self.leads:
                     await self._rest()
-                    led_at = asyncio.get_running_loop().time()  # the grace begins now
+                    led_at = asyncio.get_running_loop().time()  # the idle wait isn't grace time
         finally:
             self.status = None
             await crew.stop()

@@ -1,4 +1,4 @@
-"""Logs of several tasks as one, in the order of their times."""
+"""Merge the logs of several tasks by timestamp."""
 
 from collections.abc import AsyncGenerator, Sequence
 from contextlib import AsyncExitStack, aclosing
@@ -9,7 +9,7 @@ Batches = AsyncGenerator[Sequence[TaskLogLine], None]
 
 
 async def merge_by_time(streams: Sequence[Batches]) -> Batches:
-    """Merge streams that are each in order. Hold one batch of each, however long they are."""
+    """Merge sorted streams, buffering only one batch of each. Closes the streams."""
     async with AsyncExitStack() as stack:
         held: dict[Batches, list[TaskLogLine]] = {}
         for stream in streams:
@@ -26,7 +26,7 @@ async def merge_by_time(streams: Sequence[Batches]) -> Batches:
 
 
 def _take(held: dict[Batches, list[TaskLogLine]], until_ns: int) -> list[TaskLogLine]:
-    """Remove the lines up to a moment from what is held, and return them."""
+    """Remove and return the buffered lines up to `until_ns`."""
     taken: list[TaskLogLine] = []
     for lines in held.values():
         count = next((at for at, line in enumerate(lines) if line.time_ns > until_ns), len(lines))

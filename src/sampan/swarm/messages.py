@@ -4,12 +4,12 @@
       | -- Hello ----------------------------> |   opens a session
       | <- Welcome, NodeUpdate, Assigned ...   |   the complete set first
       | <- Assigned (changes), LogsWanted ...  |   for as long as the session lasts
-      | <- Barrier; passed ------------------> |   whether all that was said has been carried out
+      | <- Barrier; passed ------------------> |   confirms that all earlier messages were applied
       | -- beat, reports, log lines ---------> |   calls of their own, under the session's id
 
-A session is one stream of messages downwards, in order: networks, secrets and configs of an
-`Assigned` belong to the tasks beside them and are applied first. Messages are JSON objects told
-apart by `kind`. Whoever reads one of a kind that it doesn't know ends the session.
+A session is one ordered stream of messages to the agent. The networks, secrets and configs of an
+`Assigned` are applied before its tasks. Messages are JSON objects tagged by `kind`. An agent that
+reads an unknown kind ends the session.
 """
 
 import msgspec
@@ -58,11 +58,11 @@ class ManagerAddresses(DownMessage, frozen=True, kw_only=True, tag="managers"):
 
 
 class Assigned(DownMessage, frozen=True, kw_only=True, omit_defaults=True):
-    """The tasks that the node shall run, or the changes to them.
+    """The tasks that the node must run, or the changes to them.
 
-    `complete`: tasks, secrets and configs that aren't named are none of the node's any more.
-    `networks` None: as before. `credentials`: the registry credentials of services, by id, as
-    clients sent them (X-Registry-Auth). `log_driver`: the swarm's for tasks that name none.
+    With `complete`, the node must remove all tasks, secrets and configs that aren't listed.
+    `networks` is None if unchanged. `credentials` has registry credentials (X-Registry-Auth) by
+    service id. `log_driver` is the swarm's default for tasks.
     """
 
     revision: int
@@ -90,7 +90,7 @@ class TaskLogOptions(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=Tr
 
 
 class LogsWanted(DownMessage, frozen=True, kw_only=True):
-    """Tasks of this node whose logs somebody reads, under a subscription's id."""
+    """Subscribes to the logs of some of this node's tasks."""
 
     subscription: str
     tasks: tuple[str, ...]
@@ -106,7 +106,7 @@ class Alive(DownMessage, frozen=True, kw_only=True):
 
 
 class Barrier(DownMessage, frozen=True, kw_only=True):
-    """A marker that the agent acknowledges when it has carried out all earlier messages."""
+    """A marker that the agent acknowledges when it has applied all earlier messages."""
 
     number: int
 

@@ -1,18 +1,18 @@
 """The objects of a swarm. Each is immutable, stored whole, and replaced by a newer version.
 
     cluster  1        the swarm itself: settings, CA, tokens
-    node     n        a machine; `spec` is asked for, `description` and `status` are observed
+    node     n        a machine; `spec` is desired, `description` and `status` are observed
     service  n        what shall run; `endpoint`, `update_status` and `job` are derived
     task     n        one run of a service's container on one node; never runs twice
     network  n        swarm-scoped networks
     secret, config    payloads for tasks
-    volume   n        where the content of a volume is that goes with its task
+    volume   n        the location of a volume that moves with its task
 
-Ids are 25 base-36 characters. `version` is the store's revision of the last write: writing asks
-for the version that was read. Times are nanoseconds since 1970, durations nanoseconds. The
-specs are the client's documents (sampan.wire.services, .swarm), kept as given. Networks and
-addresses are texts ("10.0.1.0/24", "10.0.1.5/24"). One writer for each field: see states.py for
-tasks; `Node.status` and `.description` are the dispatcher's, `Service.endpoint` and addresses the
+Ids are 25 base-36 characters. `version` is the store's revision of the last write: a write must
+name the version that was read. Times are nanoseconds since 1970, durations nanoseconds. The specs
+are the client's documents (sampan.wire.services, .swarm), kept as given. Networks and addresses are
+strings ("10.0.1.0/24", "10.0.1.5/24"). One writer for each field: see states.py for tasks;
+`Node.status` and `.description` are the dispatcher's, `Service.endpoint` and addresses the
 allocator's, `Service.update_status` the updater's.
 """
 
@@ -49,7 +49,7 @@ def generate_id() -> str:
 class Object(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """The base of all stored objects. The store sets the versions (0 before that) and the times.
 
-    `first_version` tells the order of creation, which the times don't if a clock was set.
+    `first_version` gives the order of creation, which timestamps don't if a clock was adjusted.
     """
 
     KIND: ClassVar[str]
@@ -114,11 +114,11 @@ class NodeDescription(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=T
     engine_version: str = ""
     engine_labels: dict[str, str] = {}
     plugins: tuple[NodePlugin, ...] = ()
-    encryption_key: str = ""  # public, for encrypted networks; "": it can't be in any
+    encryption_key: str = ""  # public, for encrypted networks; "" if unsupported
 
 
 class NodeTls(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """The certificate that a node was last seen with: whose it is, as the API shows it."""
+    """The issuer of the certificate that a node was last seen with, as the API shows it."""
 
     trust_root: str = ""
     issuer_subject: str = ""  # base64 of the DER name
@@ -150,8 +150,10 @@ class TaskAttachment(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=Tr
 
 
 class Node(Object, frozen=True, kw_only=True, omit_defaults=True):
-    """A machine. `role` is its certificate's role, `spec.Role` the wanted one. `spec_version` is
-    the revision before a client changed `spec` last.
+    """A machine.
+
+    `role` is its certificate's role, and `spec.Role` the desired role. `spec_version` is the store
+    revision before a client last changed `spec`.
     """
 
     KIND = "node"
@@ -163,9 +165,9 @@ class Node(Object, frozen=True, kw_only=True, omit_defaults=True):
     status: NodeStatus = NodeStatus()
     tls: NodeTls = NodeTls()
     manager: Manager | None = None
-    data_path_addr: str = ""  # tunnel end of overlay networks
+    data_path_addr: str = ""  # VXLAN tunnel endpoint
     attachments: tuple[TaskAttachment, ...] = ()  # its gateway in overlays that need one (ingress)
-    exchange_addr: str = ""  # host:port where a worker gives volumes and images to other nodes
+    exchange_addr: str = ""  # host:port where a worker serves volumes and images to other nodes
     offers: tuple[tuple[str, str], ...] = ()  # volumes that it has begun to send, and to which node
 
     @property
@@ -199,8 +201,10 @@ class UpdateStatus(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True
 
 
 class JobStatus(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """The runs of a job. With a schedule, `considered_ns` is the moment up to which that was
-    checked, and `skipped_ns` the last run left out for an overlap. `last_execution_ns` 0: never.
+    """The runs of a job; `last_execution_ns` is 0 if it never ran.
+
+    With a schedule, `considered_ns` is the time up to which the schedule was checked, and
+    `skipped_ns` the last run that was skipped because of an overlap.
     """
 
     iteration: int = 0
@@ -210,8 +214,10 @@ class JobStatus(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class ScalingStatus(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """The last automatic change of replicas and its reason; also since when fewer would have been
-    enough (`low_since_ns`), and the most that were needed in that time (`peak`).
+    """The last autoscaling change and its reason.
+
+    `low_since_ns` is the time since which fewer replicas would have been enough, and `peak` the
+    most that were needed since then.
     """
 
     changed_ns: int = 0
@@ -330,7 +336,7 @@ class Network(Object, frozen=True, kw_only=True, omit_defaults=True):
     driver: str = "overlay"
     labels: dict[str, str] = {}
     options: dict[str, str] = {}
-    ipam: IPAMView | None = None  # as asked for
+    ipam: IPAMView | None = None  # as requested
     internal: bool = False
     attachable: bool = False
     ingress: bool = False
@@ -353,8 +359,10 @@ class Edition(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class File(Object, frozen=True, kw_only=True, omit_defaults=True):
-    """The base of secrets and configs. `spec.Data` is edition `edition`, since `since_ns`;
-    `earlier` has those before it, newest first. Tasks get `signal` after new content.
+    """The base of secrets and configs.
+
+    `spec.Data` is edition number `edition`, current since `since_ns`. `earlier` has the previous
+    editions, newest first. Tasks get `signal` after a content update.
     """
 
     edition: int = 1

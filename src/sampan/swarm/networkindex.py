@@ -1,7 +1,7 @@
 """Indexes tasks, nodes and services by overlay network, following the store's commits.
 
-`follow` returns the networks that a commit may have changed. Most writes, such as task messages and
-node labels, affect no network state.
+`apply_commit` returns the networks that a commit may have changed. Most writes, such as task
+messages and node labels, affect no network state.
 """
 
 from collections.abc import Iterable, Iterator
@@ -14,13 +14,13 @@ from sampan.swarm.store.tables import Tables
 
 
 class NetworkIndex:
-    """The members of each network. Call `follow` for every commit after its creation."""
+    """The members of each network. Call `apply_commit` for every commit after its creation."""
 
     def __init__(self, tables: Tables) -> None:
         self._tables = tables
         self.members: dict[str, dict[str, Task]] = {}  # network id -> tasks by id
         self.users: dict[str, dict[str, Node]] = {}  # network id -> nodes with an address
-        self.services: dict[str, dict[str, Service]] = {}  # network id -> services with a place
+        self.services: dict[str, dict[str, Service]] = {}  # network id -> services with a VIP
         for item in tables.everything():
             self._enter(item)
 

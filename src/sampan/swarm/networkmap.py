@@ -30,7 +30,7 @@ OPTION_MTU = "com.docker.network.driver.mtu"
 
 
 class NetworkStates:
-    """The states of all networks, kept up with `follow`. Tell it of every commit since it was made.
+    """The states of all networks. Call `apply_commit` for every commit after its creation.
 
     Results are the same objects as long as nothing changed: compare them with `is`.
     """
@@ -143,7 +143,7 @@ class NetworkStates:
         )
 
     def _map_keys(self, ends: set[str]) -> dict[str, str]:
-        """Return the WireGuard keys of the nodes with these tunnel ends, by tunnel end."""
+        """Return the WireGuard keys of the nodes with these VTEPs, by VTEP."""
         return {
             end: node.description.encryption_key
             for end, node in _map_present(self._tables.all(Node)).items()

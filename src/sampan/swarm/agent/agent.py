@@ -76,7 +76,7 @@ class Agent(Collaborator, kw_only=True):
             await self.worker.close()
 
     async def _try_session(self) -> None:
-        """Pick a manager and hold a session with it until that ends; log any failure."""
+        """Pick a manager and run one session with it; log any failure."""
         try:
             link = self.managers.pick()
         except SampanError as error:
@@ -184,8 +184,9 @@ def add_message(waiting: list[Down], message: Down) -> None:
 
 
 async def coalesce_messages(messages: AsyncIterator[Down]) -> AsyncGenerator[Down, None]:
-    """Read messages ahead and yield them in order, dropping network states that are outdated.
-    Applying networks is most of an assignment's work, and only the newest state counts.
+    """Read messages ahead and yield them in order, dropping outdated network states.
+
+    Applying networks is most of an assignment's work, and only the newest state matters.
     """
     waiting: list[Down] = []
     news = asyncio.Event()

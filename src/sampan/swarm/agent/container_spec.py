@@ -198,7 +198,7 @@ def _make_host_settings(
 
 
 def _compute_swap(resources: ResourceRequirements) -> int:
-    """Return the limit of memory plus swap; 0 for the default, -1 for none."""
+    """Return the limit of memory plus swap; 0 for the default, -1 for unlimited."""
     if resources.SwapBytes is None or resources.Limits is None:
         return 0
     if resources.SwapBytes < 0:

@@ -55,12 +55,16 @@ class TaskController(Protocol):
         """Fetch the image, check the networks, write the files and create the container."""
 
     async def start(self) -> None:
-        """Start the container unless it was started; wait until it is healthy, if it has a check.
-        Raises TaskExited if it fails before that.
+        """Start the container unless it was started, and wait until any health check passes.
+
+        Raises TaskExited if the container fails before that.
         """
 
     async def wait(self) -> None:
-        """Wait until the container ends with 0, or raise TaskExited. Stop it if it is unhealthy."""
+        """Wait until the container exits with 0, or raise TaskExited.
+
+        Stop it if it is unhealthy.
+        """
 
     async def measure_usage(self) -> TaskUsage:
         """Return the running container's usage since its start. Raises SampanError."""

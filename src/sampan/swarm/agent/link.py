@@ -37,7 +37,7 @@ class ManagerLink(Protocol):
     async def ask(
         self, method: PeerMethod[Question, Reply], question: Question, timeout_s: float = 0
     ) -> Reply:
-        """Make one of a session's calls (dispatcher/routes.py); 0 means the method's time-out."""
+        """Make one of a session's calls (dispatcher/routes.py); 0 means the default timeout."""
 
 
 class PeerLink(Collaborator):
@@ -85,7 +85,7 @@ class LocalLink(Collaborator):
 
 
 class PeerManagers(Collaborator):
-    """Picks managers for an agent, preferring the local manager that `own` returns.
+    """Picks managers for an agent, preferring the local manager that `get_local` returns.
 
     The node's membership updates `addresses` and persists them across restarts.
     """
@@ -115,12 +115,12 @@ class PeerManagers(Collaborator):
         return PeerLink(self.client, known[0])
 
     def answered(self, link: ManagerLink) -> None:
-        """Note that this manager answered, so that all managers may be tried again."""
+        """Record that this manager responded, so that all managers may be tried again."""
         self._tried.clear()
         self.addresses.answered(link.address)
 
     def failed(self, link: ManagerLink) -> None:
-        """Note that this manager failed, so that others are tried first."""
+        """Record that this manager failed, so that others are tried first."""
         self._tried.add(link.address)
         self.addresses.failed(link.address)
 

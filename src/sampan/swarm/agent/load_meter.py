@@ -75,12 +75,12 @@ class LoadMeter:
 
 
 def _has_moved(known: int | None, now: int, step: float) -> bool:
-    """Return whether the value is the first, or differs from `known` by `step` (at least 1)."""
+    """Return whether the value is the first, or changed by `threshold` (at least 1)."""
     return known is None or abs(now - known) >= max(1, step)
 
 
 def _is_metered(manager: TaskManager) -> bool:
-    """Return whether the task is running and its load is wanted for automatic scaling."""
+    """Return whether the task is running and its load is needed for autoscaling."""
     return manager.task.metered and manager.status.state == TaskState.RUNNING
 
 

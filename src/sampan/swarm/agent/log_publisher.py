@@ -78,7 +78,7 @@ class LogPublisher:
     async def _read_task(
         self, task: Task, wanted: LogsWanted, lines: Batches
     ) -> AsyncGenerator[Sequence[TaskLogLine], None]:
-        """Yield batches of the task's log lines; put an error's message into `lines`."""
+        """Yield batches of the task's log lines; put an error's message into `queue`."""
         try:
             async with aclosing(self._executor.logs(task, wanted.options)) as records:
                 async for batch in records:

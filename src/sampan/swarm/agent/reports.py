@@ -25,7 +25,7 @@ class Reports:
         self._waiting.pop(task_id, None)
 
     async def wait_for_batch(self) -> tuple[TaskReport, ...]:
-        """Wait for at least one report; reports stay queued until they are confirmed."""
+        """Wait for at least one report; reports stay queued until they are acknowledged."""
         while not self._waiting:
             self._news.clear()
             await self._news.wait()

@@ -80,7 +80,7 @@ def enter_step(status: TaskStatus, step: TaskStep, now_ns: int) -> TaskStatus:
 def leave_step(
     status: TaskStatus, step: TaskStep, failure: SampanError | None, seen: ObservedTask, now_ns: int
 ) -> TaskStatus:
-    """Return the status after `step` was done or failed; `seen` describes the container now."""
+    """Return the status after `step` was done or failed; `observed` is the container's state."""
     status = _add_observed(status, seen)
     if failure is None:
         return _set_state(status, *_LEFT[step], now_ns)
@@ -94,7 +94,7 @@ def leave_step(
 
 
 def needs_retry(step: TaskStep, failure: SampanError | None) -> bool:
-    """Return whether the failed step is to be repeated after a pause."""
+    """Return whether the failed step must be retried after a delay."""
     if failure is None or isinstance(failure, TaskExited):
         return False
     return isinstance(failure, NotYet) or step is TaskStep.STOP

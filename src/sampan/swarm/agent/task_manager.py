@@ -1,7 +1,7 @@
 """Runs one task's steps (steps.py) sequentially, from assignment to a terminal state.
 
 A newer version of the task interrupts a step only if the task must stop. Each new status is passed
-to `tell`, which saves and reports it, before the next step begins.
+to `on_status`, which saves and reports it, before the next step begins.
 """
 
 import asyncio
@@ -28,7 +28,7 @@ Tell = Callable[[Task, TaskStatus], Awaitable[None]]
 
 
 class TaskManager:
-    """Drives one task until cancelled. `farewell` returns when a running task may stop."""
+    """Drives one task until cancelled. `before_stop` returns when a running task may stop."""
 
     def __init__(
         self,
@@ -60,7 +60,7 @@ class TaskManager:
 
     @property
     def desired(self) -> TaskState:
-        """Return the desired state; shutdown for a task that the managers have given up."""
+        """The desired state; SHUTDOWN if the managers already consider the task ended."""
         given_up = has_ended(self.task.status.state) and not has_ended(self.status.state)
         return TaskState.SHUTDOWN if given_up else self.task.desired_state
 
@@ -88,7 +88,7 @@ class TaskManager:
             log.exception(fields("task.renewal_broke", task=self.task.id))
 
     async def _take(self, step: TaskStep) -> bool:
-        """Do one step and report its status; return False if it must be retried after a pause."""
+        """Do one step and report its status; return False if it must be retried after a delay."""
         await self._move(steps.enter_step(self.status, step, self._clock.now_ns()))
         failure: SampanError | None = None
         try:
@@ -151,6 +151,6 @@ class TaskManager:
         await self._tell(self.task, status)
 
     def _note_desired(self) -> None:
-        """Signal the task's end if its desired state says that it should stop."""
+        """Interrupt the running step if the desired state says that the task must stop."""
         if steps.is_over(self.desired):
             self._over.set()

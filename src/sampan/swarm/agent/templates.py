@@ -52,7 +52,7 @@ class Expander:
         )
 
     def expand(self, text: str, where: str, functions: Functions = FUNCTIONS) -> str:
-        """Expand a template; `where` names it in errors. Raises TemplateNotExpanded."""
+        """Expand a template; `subject` names it in errors. Raises TemplateNotExpanded."""
         if MARK not in text:
             return text
         try:

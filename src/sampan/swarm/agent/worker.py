@@ -33,7 +33,7 @@ log = logging.getLogger(__name__)
 
 
 class Worker:
-    """Runs this node's tasks. Closing it ends their task managers, but not their containers."""
+    """Runs this node's tasks. Closing it stops their task managers, but not their containers."""
 
     def __init__(self, executor: Executor, records: TaskRecords, clock: Clock) -> None:
         self._executor = executor
@@ -45,7 +45,7 @@ class Worker:
         self._managers: dict[str, TaskManager] = {}
         self._running: dict[str, asyncio.Task[None]] = {}
         self._removals: dict[str, asyncio.Task[None]] = {}
-        self._beside: set[asyncio.Task[None]] = set()  # renewals of files, metering
+        self._beside: set[asyncio.Task[None]] = set()  # file updates and metering
         self._returned: dict[str, Task] = {}  # assigned again while they are being removed
 
     @property

@@ -120,7 +120,7 @@ class AddressPools:
     """The addresses in use in all networks."""
 
     def __init__(self) -> None:
-        self._pools: dict[tuple[str, int], _Pool] = {}  # by network and version of IP
+        self._pools: dict[tuple[str, int], _Pool] = {}  # by network id and IP version
         self._held: dict[str, dict[tuple[str, str], None]] = {}
 
     def put_network(self, network: Network) -> None:
@@ -151,7 +151,7 @@ class AddressPools:
         return address
 
     def release(self, owner: str, *, but: Iterable[tuple[str, str]] = ()) -> list[str]:
-        """Free the owner's addresses except `but`; return the network id of each freed one."""
+        """Free the owner's addresses except `keep`; return the network id of each freed one."""
         kept = set(but)
         held = self._held.get(owner, {})
         freed = [place for place in held if place not in kept]

@@ -120,7 +120,7 @@ class Allocator(Reconciler[Key]):
             else:
                 self._follow(stored)
 
-    # --- what is held --------------------------------------------------------------------
+    # --- allocation state ----------------------------------------------------------------
 
     def _follow(self, item: Object) -> None:
         """Make the pools agree with a stored object, unless it is older than its last plan."""
@@ -165,7 +165,7 @@ class Allocator(Reconciler[Key]):
                 self.ask(key)
 
     def _list_task_keys(self, task: Task, old: Object | None) -> Iterator[Key]:
-        """Yield the key of a new task, or of its node if the task came there or ended."""
+        """Yield the key of a new task, or of its node if the task was assigned or ended."""
         if _is_new(task):
             yield Task.KIND, task.id
         elif task.networks and task.node_id:
@@ -258,7 +258,7 @@ class Allocator(Reconciler[Key]):
         return [[Update(replace(pending, networks=networks, endpoint=endpoint))]]
 
     def _refuse(self, item: Object, error: SampanError) -> list[Group]:
-        """Free what a failed plan took, log the error once, and put it into the waiting tasks."""
+        """Release a failed plan's allocations, log the error once, and set it on waiting tasks."""
         self._follow(item)
         if error.message not in self._told:  # not once for each of a thousand tasks
             self._told.add(error.message)

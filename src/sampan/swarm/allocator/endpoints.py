@@ -66,8 +66,9 @@ def allocate_endpoint(
     networks: NetworkLookup,
     addresses: AddressPools,
 ) -> ServiceEndpoint:
-    """Return the service's endpoint, keeping its virtual addresses and reserving missing ones.
-    Raises NetworkNotAllocated.
+    """Return the service's endpoint, keeping its virtual IPs and reserving missing ones.
+
+    Raises NetworkNotAllocated or AddressesExhausted.
     """
     mode = get_endpoint_mode(service.spec)
     had = {vip.network_id: vip for vip in (service.endpoint or ServiceEndpoint()).virtual_ips}
@@ -79,7 +80,7 @@ def allocate_endpoint(
 def _allocate_vip(
     service: Service, network: Network, had: VirtualIP | None, addresses: AddressPools
 ) -> VirtualIP:
-    """Return the existing virtual IP `had` or reserve a new one, adding IPv6 if needed."""
+    """Return the `existing` virtual IP or reserve a new one, adding IPv6 if needed."""
     known = had or VirtualIP(network_id=network.id, addr=addresses.give(service.id, network))
     if subnets.has_ipv6(network) == bool(known.addr6):
         return known
@@ -106,7 +107,7 @@ def is_current(service: Service, networks: NetworkLookup) -> bool:
 
 
 def _is_given(asked: PortConfig, given: PortConfig) -> bool:
-    """Return whether the allocated port `given` satisfies the requested port `asked`."""
+    """Return whether the allocated port satisfies the requested one."""
     is_filled_in = is_ingress(asked) and not asked.PublishedPort and given.PublishedPort
     is_numbered = is_filled_in or asked.PublishedPort == given.PublishedPort
     return bool(is_numbered) and asked.Name == given.Name and is_same_port(asked, given)
@@ -115,7 +116,10 @@ def _is_given(asked: PortConfig, given: PortConfig) -> bool:
 def allocate_attachments(
     task: Task, service: Service | None, networks: NetworkLookup, addresses: AddressPools
 ) -> tuple[TaskAttachment, ...]:
-    """Return the task's attachments, reserving their addresses. Raises NetworkNotAllocated."""
+    """Return the task's attachments, reserving their addresses.
+
+    Raises NetworkNotAllocated or AddressesExhausted.
+    """
     asked = task.spec.Networks or (list_networks(service.spec) if service else [])
     places = [(attachment, _resolve(attachment.Target, networks)) for attachment in asked]
     if service is not None and has_ingress_ports(service.spec):

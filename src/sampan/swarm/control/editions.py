@@ -95,7 +95,7 @@ async def update(
 ) -> None:
     """Store new labels or content, or roll back, and restart services if requested.
 
-    Call `check_update` first. `limit` is the exclusive size limit in bytes. Raises InvalidArgument
+    Call `check_update` first. `limit_bytes` is exclusive. Raises InvalidArgument
     for invalid content or an impossible rollback or restart, and OutOfSequence on a conflict.
     """
     if asked.content == PREVIOUS:
@@ -196,7 +196,7 @@ def view_editions(item: Secret | Config) -> list[EditionView] | None:
 
 
 def check_content(content: str, kind: str, limit: int) -> None:
-    """Raise Refused unless the base64 `content` has between 1 and `limit` - 1 bytes."""
+    """Raise Refused unless the base64 `content` has a size between 1 and `limit_bytes` - 1."""
     try:
         size = len(base64.b64decode(content, validate=True))
     except (binascii.Error, ValueError) as error:

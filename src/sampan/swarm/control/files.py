@@ -1,4 +1,4 @@
-"""The API's operations on secrets and configs. Their content changes by editions.py only."""
+"""The API's operations on secrets and configs. Content updates are in editions.py."""
 
 import re
 from collections.abc import Callable, Sequence
@@ -82,7 +82,7 @@ class SwarmFiles(Generic[Item, Spec, View]):
     async def update(
         self, text: str, version: int, spec: Spec, asked: ContentUpdate | None = None
     ) -> None:
-        """Replace the labels, and the content if that is asked for.
+        """Replace the labels, and the content if the request allows it.
 
         Raises ObjectMissing, InvalidArgument, or OutOfSequence for a stale version.
         """

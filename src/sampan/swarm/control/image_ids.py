@@ -1,8 +1,8 @@
 """Choose the image id that a service's tasks run when a manager supplies the image. Pure.
 
-An image that no registry has can't be pinned by digest, so the manager that takes a deploy stores
-the id of its local image in `ContainerSpec.ImageID`. The id is part of the task template: a new id
-replaces the tasks, and a rollback restores the previous id. Clients can't set it.
+An image that no registry has can't be pinned by digest, so the manager that receives a deploy
+stores the id of its local image in `ContainerSpec.ImageID`. The id is part of the task template: a
+new id replaces the tasks, and a rollback restores the previous id. Clients can't set it.
 """
 
 from collections.abc import Awaitable, Callable, Iterable
@@ -18,7 +18,10 @@ _STACK_LABEL = "com.docker.stack.namespace"
 
 
 class ManagerImage(Struct, frozen=True, kw_only=True):
-    """The local image with a service's image name. `is_in_registry`: pulled or pushed as that."""
+    """The manager's local image with a service's image name.
+
+    `is_in_registry` is true if it was pulled or pushed under that name.
+    """
 
     id: str
     created_ns: int
@@ -41,7 +44,10 @@ def implies_refresh(stored: ServiceSpec, request: ServiceSpec, *, names_credenti
 
 
 def set_first_image_id(spec: ServiceSpec, image: ManagerImage | None) -> ServiceSpec:
-    """Return the spec of a new service, or of one that gets another image name."""
+    """Return the spec with the local image's id, or with none if a registry has the image.
+
+    Used for a new service, and when the image name changes.
+    """
     return _with_image_id(spec, image.id if image and not image.is_in_registry else "")
 
 
@@ -53,7 +59,7 @@ def update_image_id(
     *,
     refresh: bool,
 ) -> ServiceSpec:
-    """Return the wanted spec with the image id that it gets in an update.
+    """Return the requested spec with the image id that it gets in an update.
 
     The stored id is kept unless the image name changes, the update is forced, or `refresh` is set.
     """

@@ -33,8 +33,9 @@ class LogSource(Protocol):
         *,
         later: Callable[[Task], bool] | None = None,
     ) -> AsyncGenerator[Sequence[TaskLogLine], None]:
-        """Stream the records of tasks on any nodes; `later` selects new tasks to follow as well.
-        Raises SampanError at the end if some couldn't be read.
+        """Stream the records of tasks on any nodes; `select_new` picks new tasks to follow too.
+
+        Raises SampanError at the end if some logs couldn't be read.
         """
         ...
 
@@ -45,7 +46,7 @@ class LogRequest(Struct, frozen=True):
     options: TaskLogOptions
     timestamps: bool = False
     details: bool = False
-    attributes: bool = True  # the details include those of `--log-opt env` and its like
+    attributes: bool = True  # the details include those of `--log-opt env` and similar options
 
 
 class Logs:
@@ -61,7 +62,7 @@ class Logs:
         )
 
     def of_task(self, text: str, request: LogRequest) -> tuple[bool, AsyncIterator[bytes]]:
-        """Return whether the task's output is raw (a TTY) and its chunks, like `of_service`."""
+        """Return whether the task's output is raw (a TTY) and its chunks, as for a service."""
         wanted = find(self._store.tables, Task, text)
         return self._open(lambda task: task.id == wanted.id, wanted.spec, request)
 
@@ -97,7 +98,7 @@ class _Writer:
         self._tables = tables
         self._request = request
         self._is_raw = is_raw
-        self._told: dict[str, tuple[dict[str, str], bytes]] = {}  # by task: details as written last
+        self._told: dict[str, tuple[dict[str, str], bytes]] = {}  # by task id
 
     def format_line(self, line: TaskLogLine) -> bytes:
         """Return the record's bytes; nothing if details are wanted and the task is unknown."""

@@ -70,7 +70,7 @@ async def write(store: Store, *changes: Change) -> int:
 
 
 async def remove(store: Store, item: Object) -> None:
-    """Remove an object whatever its version is by now; it may be gone already."""
+    """Remove an object regardless of its current version; do nothing if it is already gone."""
     current: Object | None = item
     while current is not None:
         try:
@@ -95,7 +95,7 @@ class ObjectHead(TypedDict):
 
 
 def describe_object(item: Object) -> ObjectHead:
-    """Return the members that the API's views of all objects begin with."""
+    """Return the fields that the API views of all objects share."""
     created = gotime.format_ns(item.created_ns)
     updated = gotime.format_ns(item.updated_ns)
     return ObjectHead(

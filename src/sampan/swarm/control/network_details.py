@@ -38,7 +38,7 @@ def view_services(
 ) -> dict[str, NetworkService]:
     """Return the services with running tasks in the network by name; "" holds plain containers.
 
-    `here`: the containers of this node in it, which tell their endpoints' ids.
+    `local_containers` are this node's containers in the network, which provide endpoint ids.
     """
     ids = {
         endpoint.IPv4Address.partition("/")[0]: endpoint.EndpointID for endpoint in here.values()

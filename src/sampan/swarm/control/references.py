@@ -1,7 +1,7 @@
 """Checks a service's references: networks, secrets, configs, and ports of other services.
 
-Networks are given by name or id and kept by id; predefined ones of a node (host, bridge) stay as
-they are. A reference to a secret or config must fit in both id and name.
+Networks are given by name or id and stored by id; a node's predefined ones (host, bridge) are
+stored unchanged. A reference to a secret or config must match both id and name.
 """
 
 from collections.abc import Iterable

@@ -113,7 +113,7 @@ class SwarmServices(Collaborator):
     ) -> ServiceUpdated:
         """Replace a service's spec, or roll it back. Raises Refused, OutOfSequence and others.
 
-        Without credentials of its own the spec takes those of the present or the previous one.
+        Without `registry_auth`, the credentials of the current or the previous spec are used.
         `refresh_image` says whether to look up the image id again; with None, the request decides.
         """
         image = await self.find_image(image_ids.get_container(spec).Image)
@@ -188,7 +188,7 @@ class SwarmServices(Collaborator):
     def _apply_spec(
         self, service: Service, version: int, wanted: ServiceSpec, registry_auth: str
     ) -> Service:
-        """Return the service with the wanted spec. Raises OutOfSequence and others."""
+        """Return the service with the requested spec. Raises OutOfSequence and others."""
         tables = self.store.tables
         if not _is_current(service, version):
             raise OutOfSequence
@@ -221,7 +221,7 @@ class SwarmServices(Collaborator):
 
 
 def _warn_of_ignored_count(wanted: ServiceSpec, kept: ServiceSpec) -> list[str]:
-    """Return a warning if automatic scaling overrides the requested number of replicas."""
+    """Return a warning if autoscaling overrides the requested number of replicas."""
     asked = wanted.Mode.Replicated
     has = kept.Mode.Replicated
     if find_scaling(kept) is None or asked == has or has is None:

@@ -188,7 +188,7 @@ def _check_targets(container: ServiceContainer) -> None:
 
 
 def _check_policy(policy: UpdatePolicy, word: str) -> None:
-    """Refuse an invalid update or rollback policy; `word` says which, for the message."""
+    """Refuse an invalid update or rollback policy; `kind` says which, for the message."""
     if policy.Delay < 0:
         raise Refused(f"TaskSpec: {word}-delay cannot be negative")
     if policy.Monitor < 0:

@@ -99,7 +99,7 @@ def _normalize_mode(mode: ServiceMode) -> ServiceMode:
 def _normalize_policy(
     policy: UpdatePolicy | None, word: str, actions: frozenset[str]
 ) -> UpdatePolicy | None:
-    """Validate an update or rollback (`word`) policy, and fill in its action and order."""
+    """Validate an update or rollback (`kind`) policy, and fill in its action and order."""
     if policy is None:
         return None
     if policy.FailureAction not in actions:

@@ -17,7 +17,7 @@ from sampan.wire.filters import Filters
 from sampan.wire.swarm_views import TaskView
 
 FILTERS = ("_up-to-date", "desired-state", "id", "label", "name", "node", "runtime", "service")
-# `accepted` is what old clients ask for: everything that isn't to stop.
+# `accepted` is what old clients ask for: every task that isn't meant to stop.
 DESIRED = {
     "running": frozenset({TaskState.RUNNING}),
     "ready": frozenset({TaskState.READY}),

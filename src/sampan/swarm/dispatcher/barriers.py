@@ -21,13 +21,13 @@ POLL_NS = NANOS // 50
 
 
 class OtherNodes(Protocol):
-    """Another manager, for the nodes in session there."""
+    """The barriers of another manager, for the nodes that have their sessions there."""
 
     async def settle(self, revision: int) -> None: ...
 
 
 class Barriers(Collaborator, kw_only=True):
-    """Waits for nodes to apply changes. `followed` returns the last revision that sessions saw."""
+    """Waits for nodes to apply changes. `seen_revision` is the last revision that sessions saw."""
 
     sessions: Callable[[], Iterable[NodeSession]]
     followed: Callable[[], int]
@@ -35,7 +35,7 @@ class Barriers(Collaborator, kw_only=True):
     clock: Clock
 
     async def settle_everywhere(self, revision: int) -> None:
-        """Wait until all nodes have applied this revision, or take too long."""
+        """Wait until all nodes have applied this revision; a timeout is not an error."""
         others = [self._ask_manager(other, revision) for other in self.others()]
         await asyncio.gather(self.settle(revision), *others)
 

@@ -42,7 +42,7 @@ from sampan.swarm.store.tables import Tables
 log = logging.getLogger(__name__)
 
 PERIOD_NS = 5 * NANOS  # swarmkit's default
-EXPIRY_CHECK_NS = NANOS // 4  # at most so often, and at least once a period
+EXPIRY_CHECK_NS = NANOS // 4  # expiry is also checked at least once a period
 CATCH_UP_S = 10.0  # wait for a replica that is behind the node's revision
 POLL_NS = NANOS // 50
 FAREWELL_S = 1.0
@@ -68,7 +68,7 @@ class NodeDispatcher:
         self._networks: NetworkStates | None = None
         self._following = asyncio.Event()
         self._closing = False
-        self._followed = 0  # the revision up to which sessions know whether they are concerned
+        self._followed = 0  # the revision up to which sessions have been notified
         self.settling = Barriers(
             sessions=lambda: list(self._sessions.values()),
             followed=lambda: self._followed,
@@ -95,7 +95,8 @@ class NodeDispatcher:
         """Disconnect nodes while etcd is unresponsive, because they would get no new tasks here."""
         silent_s = 0
         while True:
-            is_calm = not silent_s and not self.settling.others()  # there is nowhere to send them
+            # No other manager to send them to.
+            is_calm = not silent_s and not self.settling.others()
             await self._clock.sleep(PERIOD_NS if is_calm else NANOS)
             silent_s = silent_s + 1 if self._is_store_silent() else 0
             if silent_s >= SILENT_STORE_S and self._sessions:
@@ -272,7 +273,7 @@ class NodeDispatcher:
                     await self._give_up(session)
 
     async def _give_up(self, session: NodeSession) -> None:
-        """End the session, and mark its node as down."""
+        """End the session and mark its node as down; a failure is logged and retried later."""
         session.end()
         try:
             await self._registrar.mark_down(session.node_id, session.since_ns)

@@ -1,8 +1,8 @@
 """Marks nodes without a session as down. Runs on the leader.
 
 Each manager expires its own sessions (dispatcher.py), but a dead manager cannot. The leader
-therefore polls all managers every heartbeat period. A ready node that no manager has claimed for
-three periods plus `GRACE_NS` is down. A new leader restarts the count.
+therefore polls all managers every heartbeat period. A ready node that has had no session on any
+manager for three periods plus `GRACE_NS` is down. A new leader restarts the count.
 """
 
 import asyncio
@@ -35,7 +35,7 @@ class Claimant(Protocol):
 
 
 class Liveness:
-    """Declares nodes without a session down. `claimants` lists all managers, this one included."""
+    """Declares nodes without a session down. `managers` includes this manager."""
 
     def __init__(
         self, store: Store, clock: Clock, claimants: Callable[[], Sequence[Claimant]]
@@ -55,7 +55,7 @@ class Liveness:
             self._seen_ns = {key: seen_ns + stall_ns for key, seen_ns in self._seen_ns.items()}
 
     async def _look(self, period_ns: int) -> None:
-        """Ask all managers for their sessions, and mark nodes that long had none as down."""
+        """Fetch all managers' sessions, and mark nodes as down that had none for too long."""
         asked = [self._ask_claims(claimant, period_ns) for claimant in self._claimants()]
         claims = {claim for answer in await asyncio.gather(*asked) for claim in answer.items()}
         now_ns = self._clock.monotonic_ns()
@@ -72,7 +72,7 @@ class Liveness:
                 await self._give_up(node)
 
     async def _ask_claims(self, claimant: Claimant, period_ns: int) -> Mapping[str, int]:
-        """Return a manager's claims; none if it doesn't answer within the period."""
+        """Return a manager's sessions; {} if it fails or doesn't respond within the period."""
         try:
             async with asyncio.timeout(period_ns / NANOS):
                 return await claimant.claims()

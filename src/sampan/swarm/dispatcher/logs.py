@@ -26,7 +26,7 @@ from sampan.swarm.store.interface import Store, StoreCommit
 
 log = logging.getLogger(__name__)
 
-QUEUED = 1  # batches of a node that wait for their reader, at each of two stages
+QUEUED = 1  # per node, in each of the two queues
 LOOK_S = 1.0  # interval for checking that the node's session is still open
 
 
@@ -85,7 +85,7 @@ class LogBroker:
                     return
         finally:
             del self._queues[name]
-            while not queue.empty():  # unblock a pending `take`
+            while not queue.empty():  # unblock a pending `publish`
                 queue.get_nowait()
             session.send(LogsUnwanted(subscription=name))
 
@@ -126,7 +126,7 @@ class TaskLogs:
         """Stream the tasks' lines in time order. Raises IncompleteLogs at the end if any failed.
 
         With `follow`, lines are ordered only within each task, the stream stays open, and new tasks
-        that match `later` are included.
+        that match `select_new` are included.
         """
         reading = _LogReader(self._brokers, options)
         async with aclosing(reading), AsyncExitStack() as stack:
@@ -140,7 +140,7 @@ class TaskLogs:
 
 
 class _Queue(asyncio.Queue[LogLines | None]):
-    """Batches on their way to the reader. Each of its `writers` puts None at its end."""
+    """Batches on their way to the reader. Each of its `writers` puts None when it finishes."""
 
     writers = 0
 
@@ -211,7 +211,7 @@ class _LogReader:
         task.add_done_callback(self._works.discard)
 
     async def _forward(self, node_id: str, tasks: Sequence[str], queue: _Queue) -> None:
-        """Put one node's logs into the queue, note any failure, and end with None."""
+        """Put one node's logs into the queue, record any failure, and end with None."""
         try:
             await self._forward_from_any(node_id, tasks, queue)
         except SampanError as error:

@@ -14,7 +14,7 @@ from sampan.swarm.model import Node, NodeStatus
 from sampan.swarm.states import NodeState
 from sampan.swarm.store.interface import ObjectMissing, Store, update_node
 
-HEARTBEAT_FAILURE = "heartbeat failure"  # swarmkit's word, shown by `node inspect`
+HEARTBEAT_FAILURE = "heartbeat failure"  # swarmkit's message, shown by `node inspect`
 
 
 class Registrar:

@@ -87,7 +87,7 @@ class ReportWriter:
                 raise OutOfDate
 
     async def _attempt(self, wanted: Sequence[tuple[str, TaskReport]], tries: int) -> bool:
-        """Store the (node id, report) pairs in one transaction; False if all tries conflict."""
+        """Store the (node id, report) pairs in one transaction; False if all attempts conflict."""
         for number in range(tries):
             changes = [
                 Update(changed)

@@ -1,7 +1,7 @@
-"""The dispatcher on the managers' server for nodes, and its claims and logs for other managers.
+"""The dispatcher's routes: sessions for nodes, and session lists and logs for other managers.
 
-SESSION (a `Hello`) and READ_LOGS (a `LogsAsked`) are answered with streams of JSON lines. A node is
-identified by its certificate alone.
+SESSION_PATH (a `Hello`) and READ_LOGS_PATH (a `ReadLogsRequest`) respond with streams of JSON
+lines. A node is identified by its certificate alone.
 """
 
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Mapping, Sequence
@@ -59,7 +59,8 @@ BEAT = PeerMethod("/dispatcher/beat", HeartbeatRequest, int)  # the period in na
 REPORT = PeerMethod("/dispatcher/report", Reported, NoneType, timeout_s=15)  # outlasts an election
 PASSED = PeerMethod("/dispatcher/passed", Passed, NoneType)
 SETTLED = PeerMethod("/dispatcher/settled", Settled, NoneType)
-LOGS = PeerMethod("/dispatcher/logs", Logged, bool, timeout_s=3600)  # a slow reader holds it back
+# A slow reader delays the response.
+LOGS = PeerMethod("/dispatcher/logs", Logged, bool, timeout_s=3600)
 CLAIMS = PeerMethod("/dispatcher/claims", NoneType, dict[str, int], MANAGERS)
 SETTLE = PeerMethod("/dispatcher/settle", int, NoneType, MANAGERS, PATIENCE_NS / NANOS)
 
@@ -105,7 +106,7 @@ async def _encode_lines(values: AsyncIterator[object]) -> AsyncIterator[bytes]:
 
 
 class OtherManager:
-    """Another manager's dispatcher, asked for its sessions, logs and barriers."""
+    """A client for another manager's dispatcher: its sessions, logs and barriers."""
 
     def __init__(self, client: PeerClient, address: str) -> None:
         self._client = client

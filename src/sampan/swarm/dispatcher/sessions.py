@@ -25,7 +25,7 @@ from sampan.swarm.messages import (
     Welcome,
 )
 
-GATHER_NS = NANOS // 50  # changes that come together are told together
+GATHER_NS = NANOS // 50  # changes within this time are sent together
 MISSED = 3  # heartbeats
 KEEPALIVE_NS = 5 * NANOS
 
@@ -69,7 +69,7 @@ class NodeSession:
         self._stale = False
         self.ended = False
         self._answers = barriers
-        self._barriers = self._sent = self._passed = 0  # numbers of the last ones
+        self._barriers = self._sent = self._passed = 0  # the latest barrier numbers
         self._wake = asyncio.Event()
         self.touch()
 
@@ -83,7 +83,7 @@ class NodeSession:
         self._wake.set()
 
     def outdated(self) -> None:
-        """Note that the node's assignments may have changed."""
+        """Record that the node's assignments may have changed."""
         self._stale = True
         self._wake.set()
 

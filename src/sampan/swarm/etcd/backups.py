@@ -1,6 +1,6 @@
 """Periodic store snapshots on each manager's disk; the most recent are retained.
 
-    <folder>/<UTC time>.snap   as etcd gives them: the database, and 32 bytes of SHA-256 behind it
+    <folder>/<UTC time>.snap   etcd's format: the database, followed by its 32-byte SHA-256
 
 A snapshot is verified before it gets its final name. Its values are encrypted with the store's data
 keys, which are in every manager's keyring. `restore` creates a single-member cluster from a
@@ -39,7 +39,7 @@ class Backups:
         self._workers = workers
 
     async def run(self) -> None:
-        """Take a snapshot soon and then hourly, until cancelled."""
+        """Take a snapshot after a minute and then hourly, until cancelled; log failures."""
         await asyncio.sleep(SOON_S)
         while True:
             try:
@@ -76,7 +76,8 @@ class Backups:
             await self._workers.run(os.fsync, out.fileno())
 
     def _prune(self, newest: str) -> None:
-        """Keep the last KEPT snapshots up to `newest`; delete the rest, even future-dated ones."""
+        """Retain the latest snapshots up to `newest`; delete the rest, even future-dated ones."""
+        # Make the new snapshot's name durable before deleting older ones.
         fsync_dir(self._folder)
         snapshots = list_snapshots(self._folder)
         kept = [path for path in snapshots if path.name <= newest][-KEPT:]

@@ -23,9 +23,9 @@ from sampan.errors import Internal, Unavailable
 from sampan.lib.web.failures import describe_failure
 from sampan.swarm.concurrency import split_lines
 
-# gRPC codes by which etcd itself says no: invalid argument, not found, already exists, permission
-# denied, resource exhausted, failed precondition, out of range, unimplemented, unauthenticated.
-# All others may come from a gateway whose etcd has gone away.
+# gRPC codes by which etcd itself rejects a call: invalid argument, not found, already exists,
+# permission denied, resource exhausted, failed precondition, out of range, unimplemented,
+# unauthenticated. All others may come from a gateway whose etcd has gone away.
 _REFUSALS = frozenset({3, 5, 6, 7, 8, 9, 11, 12, 16})
 
 NO_ROOM = 8  # the quota is used up, or the request is too large
@@ -33,7 +33,7 @@ NO_ROOM = 8  # the quota is used up, or the request is too large
 AUTHENTICATE = "/v3/auth/authenticate"
 LOGIN_S = 5.0
 
-Answer = dict[str, Any]  # the gateway's JSON; read only by the modules beside this one
+Answer = dict[str, Any]  # the gateway's JSON; read only by the modules of this package
 Tls = Callable[[], ssl.SSLContext | None]
 INVALID_ARGUMENT, UNAUTHENTICATED = 3, 16  # gRPC's codes
 
@@ -60,7 +60,7 @@ def decode_base64(text: str) -> bytes:
 
 
 def read_value(response: Answer) -> str:
-    """Return the value of the first key in the answer to a range request, or ""."""
+    """Return the value of the first key in a range response, or ""."""
     return next((decode_base64(value["value"]).decode() for value in response.get("kvs", [])), "")
 
 
@@ -71,7 +71,7 @@ def select_prefix(prefix: str) -> Answer:
 
 
 def make_claim(key: str, value: str, **more: str) -> Answer:
-    """Return the transaction that writes a key if it isn't there, and else reads it."""
+    """Return the transaction that creates a key if it is absent, and otherwise reads it."""
     named = {"key": encode_base64(key)}
     return {
         "compare": [{**named, "target": "CREATE", "create_revision": "0"}],
@@ -91,7 +91,7 @@ class Login(Struct):
     token: str = ""
 
     def drop_stale_token(self, code: int, why: str) -> bool:
-        """Drop the token if this refusal says that it has expired; return whether it did."""
+        """Drop the token if this error says that it has expired; return whether it did."""
         stale = code == UNAUTHENTICATED or (
             code == INVALID_ARGUMENT and ("auth store is old" in why or "user name is empty" in why)
         )
@@ -120,7 +120,7 @@ class EtcdClient:
         self._closed = False
 
     async def call(self, path: str, body: Answer | None = None, *, timeout_s: float = 5) -> Answer:
-        """Send one request and return its answer. Raises EtcdSilent, EtcdRefused.
+        """Send one request and return its response. Raises EtcdSilent, EtcdRefused.
 
         If the auth token has expired, logs in again and retries once.
         """
@@ -170,7 +170,7 @@ class EtcdClient:
 
     @asynccontextmanager
     async def stream(self, path: str, body: Answer) -> AsyncIterator[AsyncIterator[Answer]]:
-        """Send one request and yield the `result` of each answer, until etcd ends the stream."""
+        """Send one request and yield the `result` of each response, until etcd ends the stream."""
         await self._log_in(LOGIN_S)
         at = self._at
         try:
@@ -186,7 +186,7 @@ class EtcdClient:
             raise EtcdSilent(describe_failure(error)) from error
 
     def _decode_result(self, line: bytes, at: int) -> Answer:
-        """Return the result in a stream's line, or raise the error of the endpoint `at`."""
+        """Return the result in a stream's line, or raise the endpoint's error."""
         answer = msgspec.json.decode(line, type=Answer)
         if "result" not in answer:
             try:
@@ -200,7 +200,7 @@ class EtcdClient:
         return dict(answer["result"])
 
     def _refuse(self, answer: Answer, at: int) -> None:
-        """Raise the error answer as EtcdRefused, or as EtcdSilent after leaving endpoint `at`."""
+        """Raise EtcdRefused for a definite rejection; otherwise fail over and raise EtcdSilent."""
         code = int(answer.get("code") or answer.get("grpc_code") or 2)
         why = str(answer.get("message") or answer.get("error") or "no reason given")
         if code not in _REFUSALS:
@@ -230,7 +230,7 @@ class EtcdClient:
         )
 
     def _move_on(self, at: int) -> None:
-        """Switch endpoints and abort open streams, unless `at` is no longer current."""
+        """Switch endpoints and abort open streams, unless another call already did."""
         if self._at != at:
             return
         self._at += 1

@@ -6,9 +6,9 @@
        ^                   |                                           |
        +---- lease gone ---+---------- lease gone, time run out -------+
 
-`status` renews the lease after a third of its TTL. It campaigns only if there is no leader, so a
-leader continues even when a full etcd rejects writes. A manager counts the TTL from before its last
-renewal request, so it steps down before etcd can elect another. Until then, it tolerates lost
+`fetch_status` renews the lease after a third of its TTL. It campaigns only if there is no leader,
+so a leader continues even when a full etcd rejects writes. A manager counts the TTL from before its
+last renewal request, so it steps down before etcd can elect another. Until then, it tolerates lost
 responses.
 
 `Election` replaces `members.Members`. Managers are not members of the external etcd: their member
@@ -29,7 +29,7 @@ from sampan.swarm.etcd.client import (
 )
 from sampan.swarm.etcd.members import EtcdMember, EtcdStatus, LastManager
 
-TTL_S = 3  # etcd gives at least one and a half of its election timeouts
+TTL_S = 3  # etcd grants at least 1.5 times its election timeout
 STAND_BACK_S = 2.0  # campaign delay after handing over leadership
 
 
@@ -38,9 +38,9 @@ def _read_loop_time() -> float:
 
 
 class Election:
-    """The candidacy of the manager `own`. Implements members.EtcdMembership."""
+    """The candidacy of the manager `node_id`. Implements members.EtcdMembership."""
 
-    period_s, grace_s = 0.3, 0.0  # the lease is its grace
+    period_s, grace_s = 0.3, 0.0  # the lease already acts as the grace period
 
     def __init__(
         self,
@@ -80,7 +80,7 @@ class Election:
         return ()
 
     async def remove(self, member_id: str) -> None:
-        """Do nothing: managers are no members of an external etcd."""
+        """Do nothing: managers are not members of an external etcd."""
 
     def check_removal(self, reachable: Mapping[str, bool], leaving: str) -> None:
         """Raise LastManager if no other manager would remain."""
@@ -88,7 +88,7 @@ class Election:
             raise LastManager
 
     async def hand_over(self, member_id: str) -> None:
-        """Give up the lead and don't campaign for a moment, so that any other manager wins."""
+        """Resign and delay campaigning, so that another manager wins. `member_id` is ignored."""
         self._stands_back_until = self._clock() + STAND_BACK_S
         await self.resign()
 
@@ -124,11 +124,11 @@ class Election:
                 self._own if "response_put" in said else self._read_leader(said["response_range"])
             )
         if leader == self._own and not self._holds:
-            leader = ""  # the answer took too long
+            leader = ""  # the lease may have expired during the call
         return EtcdStatus(member=self._own, leader=leader)
 
     def _limit_timeout(self, timeout_s: float) -> float:
-        """Shorten a timeout to the rest of the lease: a longer call would hide its end."""
+        """Shorten a timeout to the lease's remaining time, so that its expiry isn't missed."""
         rest_s = self._asked_at + self._ttl_s - self._clock()
         return max(min(timeout_s, rest_s), 0.01)
 

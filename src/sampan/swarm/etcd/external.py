@@ -147,7 +147,7 @@ class _Tls:
                     context.load_cert_chain(etcd.certificate, etcd.key or None)
                 self._context = context
                 self._of = seen
-        except OSError as error:  # ssl.SSLError is one
+        except OSError as error:  # includes ssl.SSLError
             raise EtcdSilent(f"its certificates can't be used: {error}") from error
         return self._context
 
@@ -166,7 +166,7 @@ class PrefixOwnership:
             raise PrefixInUse(self._prefix, owner)
 
     async def claim(self, cluster_id: str) -> None:
-        """Make the swarm the prefix's owner, unless it is. Raises PrefixInUse, EtcdSilent."""
+        """Make the swarm the prefix's owner. Idempotent. Raises PrefixInUse, EtcdSilent."""
         answer = await self._client.call("/v3/kv/txn", make_claim(self._key, cluster_id))
         if answer.get("succeeded"):
             return

@@ -68,7 +68,7 @@ def check_removal(reachable: Mapping[str, bool], leaving: str) -> None:
 class EtcdMembership(Protocol):
     """Leader election and member removal: `Members`, or `Election` for an external etcd.
 
-    `period_s` is the polling interval for `status`.
+    `period_s` is the polling interval for `fetch_status`.
     """
 
     @property
@@ -111,12 +111,12 @@ class Members:
         )
 
     async def list(self) -> tuple[EtcdMember, ...]:
-        """Return the members as the own member knows them. Raises EtcdSilent."""
+        """Return the members as the local member knows them. Raises EtcdSilent."""
         answer = await self._client.call("/v3/cluster/member/list")
         return tuple(_parse_member(member) for member in answer["members"])
 
     async def add(self, peer_url: str) -> EtcdMember:
-        """Add a member without a vote, unless one has this URL. Raises NoQuorum."""
+        """Add and return a learner, or return the member with this URL. Raises NoQuorum."""
         for member in await self.list():
             if member.peer_url == peer_url:
                 return member
@@ -124,7 +124,7 @@ class Members:
         return _parse_member((await self._change("/v3/cluster/member/add", body))["member"])
 
     async def promote(self, member_id: str) -> None:
-        """Give a member its vote as soon as it has caught up. Idempotent. Raises NoQuorum."""
+        """Promote a learner as soon as it has caught up. Idempotent. Raises NoQuorum."""
         loop = asyncio.get_running_loop()
         deadline = loop.time() + LEARNING_S
         while any(member.id == member_id and member.is_learner for member in await self.list()):
@@ -138,7 +138,7 @@ class Members:
                 await asyncio.sleep(PAUSE_S)
 
     async def remove(self, member_id: str) -> None:
-        """Remove a member, if it is there. Raises NoQuorum."""
+        """Remove a member, if it exists. Raises NoQuorum."""
         if any(member.id == member_id for member in await self.list()):
             await self._change("/v3/cluster/member/remove", {"ID": _convert_to_decimal(member_id)})
 

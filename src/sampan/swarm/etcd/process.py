@@ -10,7 +10,7 @@ breaking its JSON gateway, but clients are local and only root has the key. etcd
 certificate and key for each connection, and the CA only at startup (`restart`).
 
 The timeouts assume a latency of a few milliseconds between managers. A single member ticks more
-slowly, and is restarted before a second member joins (`quicken`).
+slowly, and is restarted before a second member joins (`switch_to_cluster_timing`).
 """
 
 import asyncio
@@ -65,7 +65,7 @@ class NodeTlsFiles(Struct, frozen=True):
 
 
 class MemberSettings(Struct, frozen=True):
-    """The settings of one etcd member. `initial` (name to peer URL) counts at its first start."""
+    """The settings of one etcd member. `initial` (name to peer URL) is used at its first start."""
 
     name: str
     data_dir: Path
@@ -76,7 +76,7 @@ class MemberSettings(Struct, frozen=True):
     joins: bool = False  # joins an existing cluster
     token: str = "sampan"  # noqa: S105 - keeps clusters apart, no secret
     tls: NodeTlsFiles | None = None
-    is_alone: bool = False  # at its start
+    is_alone: bool = False  # the only member when it starts
 
     @property
     def scheme(self) -> str:
@@ -229,7 +229,7 @@ class EtcdProcess:
         return "" if settled else self._why_ended
 
     async def rest(self, limit_s: float) -> None:
-        """Wait up to `limit_s` until etcd logs about a leader or exits, unless it just did."""
+        """Wait up to `timeout_s` until etcd logs about a leader or exits, unless it just did."""
         if asyncio.get_running_loop().time() > self._stirred + UNREST_S:
             self._news.clear()
             with suppress(TimeoutError):
@@ -237,12 +237,12 @@ class EtcdProcess:
                     await self._news.wait()
 
     def _stir(self) -> None:
-        """Record a possible leader change, and wake `rest`."""
+        """Record a possible leader change, and wake `wait_for_leader_event`."""
         self._stirred = asyncio.get_running_loop().time()
         self._news.set()
 
     def quicken(self) -> bool:
-        """Restart an etcd that has the settings of a lone member; return whether it had them."""
+        """Restart etcd with faster timeouts if it ran as a single member; return whether it did."""
         was_alone = self.settings.is_alone
         self.settings = replace(self.settings, is_alone=False)
         if was_alone:
@@ -282,7 +282,7 @@ class EtcdProcess:
     async def _listen(self, process: asyncio.subprocess.Process) -> None:
         """Keep etcd's last error lines, until it closes its standard error.
 
-        Wakes `rest` when the output mentions a leader, and at EOF.
+        Wakes `wait_for_leader_event` when the output mentions a leader, and at EOF.
         """
         assert process.stderr is not None
         self._words.clear()
@@ -311,6 +311,6 @@ async def _end(process: asyncio.subprocess.Process) -> None:
         process.terminate()
     ended = asyncio.create_task(process.wait())
     await asyncio.wait([ended], timeout=STOP_S)
-    with suppress(ProcessLookupError):  # it has ended in time
+    with suppress(ProcessLookupError):  # it exited in time
         process.kill()
     await ended

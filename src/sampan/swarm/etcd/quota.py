@@ -66,8 +66,10 @@ class EtcdSpace(Struct, frozen=True):
 
 
 class EtcdMaintenance:
-    """Keeps etcd below its quota. `clients` has one client for each member; the caller closes them.
-    `prefix` is the swarm's prefix in an external etcd, "" for the managers' own.
+    """Keeps etcd below its quota.
+
+    `clients` has one client per member; the caller closes them. `prefix` is the swarm's prefix in
+    an external etcd, or "" for the embedded one.
     """
 
     def __init__(
@@ -80,12 +82,12 @@ class EtcdMaintenance:
         self._clients = clients
         self._prefix = prefix
         self._clock = clock
-        self._first = clients[0]  # that answered
-        self._seen: deque[tuple[float, int]] = deque()  # when, which revision
+        self._first = clients[0]  # the first member that responded
+        self._seen: deque[tuple[float, int]] = deque()  # (time, revision)
         self._defragmented: dict[str, int] = {}  # member -> revision when last defragmented
 
     async def run(self) -> None:
-        """Call `look` periodically, until cancelled."""
+        """Call `maintain` periodically, until cancelled."""
         while True:
             try:
                 alarmed = await self.look()
@@ -146,7 +148,7 @@ class EtcdMaintenance:
         return _format_never_compacted_warning(room) if room.used > EARLY else ""
 
     async def _is_shared(self) -> bool:
-        """Return whether others have keys in this etcd; true if this user may not look."""
+        """Return whether others have keys in this etcd; true if this user may not list them."""
         own = _WHOLE | select_prefix(self._prefix)
         try:
             counts = [await self._first.call("/v3/kv/range", body) for body in (_WHOLE, own)]
@@ -165,7 +167,7 @@ class EtcdMaintenance:
     # --- alarm recovery
 
     async def _end_alarms(self, alarms: Sequence[Answer], revision: int) -> str:
-        """Compact all history, defragment and disarm; return why an alarm stays, or ""."""
+        """Compact all history, defragment and disarm; return why an alarm remains, or ""."""
         body: Answer = {"revision": str(revision), "physical": True}
         with suppress(EtcdRefused):  # compacted already
             await self._first.call("/v3/kv/compaction", body, timeout_s=DEFRAGMENTING_S)

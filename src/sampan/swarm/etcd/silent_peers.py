@@ -40,7 +40,7 @@ class SilentPeers(Collaborator):
         """Check each second, until cancelled or the kernel can't abort connections."""
         while True:
             await asyncio.sleep(PERIOD_S)
-            while self.is_alone():  # noqa: ASYNC110 - a new member has some time
+            while self.is_alone():  # noqa: ASYNC110 - a late check does no harm
                 await asyncio.sleep(LONE_PERIOD_S)
             try:
                 self._peers = list_peer_addresses(await self.members()) or self._peers

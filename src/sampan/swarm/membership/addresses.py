@@ -1,8 +1,8 @@
-"""The addresses by which a node listens, is reached and sends its containers' traffic.
+"""Resolve a node's listen, advertise and data path addresses.
 
-The rules and texts are dockerd's: an address or an interface's name, with or without a port;
-without any, the only address that the system has. The CLI recognises "could not choose an IP
-address to advertise" and adds which option to use.
+The rules and messages are dockerd's: each is an IP address or an interface name, with an optional
+port. The default is the system's only address. The CLI recognises "could not choose an IP address
+to advertise" and adds which option to use.
 """
 
 import ipaddress
@@ -91,9 +91,9 @@ def resolve(
     data_path: str,
     detects: bool = True,
 ) -> NodeAddresses:
-    """Resolve the requested addresses. With `detects`, advertise the system's if none is given.
+    """Resolve the requested addresses. Raises InvalidArgument with dockerd's messages.
 
-    Raises InvalidArgument with dockerd's texts.
+    With `autodetect`, the system's only address is advertised if none is given.
     """
     try:
         host, port = split_address(listen.removeprefix("tcp://"))
@@ -128,7 +128,7 @@ def _resolve_advertised(interfaces: Sequence[Interface], text: str, port: int) -
 def _resolve_host(
     interfaces: Sequence[Interface], text: str, refusal: str, *, unspecified: bool = False
 ) -> str:
-    """Return the IP address that `text` is or names as an interface; else raise `refusal`."""
+    """Resolve an interface name or IP address. Raises InvalidArgument with `error_message`."""
     for interface in interfaces:
         if interface.name == text:
             return _get_only_address(interface)
@@ -142,7 +142,7 @@ def _resolve_host(
 
 
 def _list_usable(interface: Interface, version: int) -> list[str]:
-    """Return the interface's addresses of one version of IP, without the link-local ones."""
+    """Return the interface's addresses of one IP version, without the link-local ones."""
     parsed = {text: ipaddress.ip_address(text) for text in interface.addresses}
     return [
         text

@@ -100,7 +100,7 @@ def issue_certificate(
         csr.encode(),
         NodeSubject(node_id, role, cluster.id),
         life=timedelta(seconds=cluster.spec.CAConfig.NodeCertExpiry / NANOS),
-        # a worker must not be able to pass for a manager's address
+        # a worker must not be able to impersonate a manager's address
         addresses=(address,) if role == "manager" and address else (),
         backdated=backdated,
     )
@@ -171,7 +171,7 @@ class Authority:
         tls = describe_issuer(cluster)
         root = get_signing_root(cluster).certificate
         if node.tls != tls and ca.is_signed_by(certificate, root):
-            with suppress(OutOfDate, NoQuorum):  # it will ask again
+            with suppress(OutOfDate, NoQuorum):  # the node will poll again
                 await self._store.apply(Update(replace(node, tls=tls)))
         return MembershipState(
             role=node.role,
@@ -199,7 +199,7 @@ class Authority:
         existing = self._store.tables.find(Node, node_id)
         if existing is None:
             node = make_node(node_id, role, request.availability)
-            if not cluster.next_ca_certificate:  # during a rotation, `membership` records it
+            if not cluster.next_ca_certificate:  # a rotation records it later
                 node = replace(node, tls=describe_issuer(cluster))
             await self._store.apply(Create(node))
             existing = self._store.tables.find(Node, node_id)

@@ -53,7 +53,7 @@ class NetworkChoice(Struct, frozen=True):
 
 
 def choose_networks(pools: Sequence[str], subnet_size: int, data_path_port: int) -> NetworkChoice:
-    """Check the settings and fill in defaults. Raises InvalidArgument with dockerd's texts."""
+    """Check the settings and fill in defaults. Raises InvalidArgument with dockerd's messages."""
     size = subnet_size or DOCKERS_SIZE
     if size > LARGEST_SUBNET_SIZE:
         raise InvalidArgument(f"subnet size is out of range: {size}")
@@ -75,7 +75,7 @@ def choose_networks(pools: Sequence[str], subnet_size: int, data_path_port: int)
 
 
 def check_settings(spec: SwarmSpec) -> None:
-    """Check a complete spec. Raises InvalidArgument with swarmkit's texts."""
+    """Check a complete spec. Raises InvalidArgument with swarmkit's messages."""
     check_external(spec.CAConfig.ExternalCAs or ())
     if spec.Name != CLUSTER_NAME:
         raise Refused("modification of cluster name is not allowed")

@@ -38,10 +38,10 @@ class Issued(MembershipDocument, frozen=True, kw_only=True):
 
 
 class MembershipState(MembershipDocument, frozen=True, kw_only=True):
-    """GET /cluster/membership: what the caller should be and know now.
+    """The response of GET /cluster/membership: the caller's desired role and current trust.
 
-    Its certificate is to be for `role`, and from the CA with the public key `issuer`. `managers`:
-    where their APIs listen, by node id.
+    The caller's certificate must be for `role`, and from the CA with the public key `issuer`.
+    `managers` has the managers' API addresses by node id.
     """
 
     role: str
@@ -62,7 +62,7 @@ class ManagerJoin(MembershipDocument, frozen=True, kw_only=True):
 
 
 class ManagerJoined(MembershipDocument, frozen=True, kw_only=True):
-    """The answer to a new manager. `initial` has the other members' peer URLs by name."""
+    """The response to a new manager. `initial` has the other members' peer URLs by name."""
 
     member_id: str
     initial: dict[str, str]
@@ -71,7 +71,7 @@ class ManagerJoined(MembershipDocument, frozen=True, kw_only=True):
 
 
 class Promotion(MembershipDocument, frozen=True, kw_only=True):
-    """POST /cluster/managers/promotion: the caller's member has started; give it a vote."""
+    """POST /cluster/managers/promotion: the caller's member has started; promote it."""
 
     member_id: str
 
@@ -85,6 +85,6 @@ CERTIFICATE = PeerMethod("/ca/certificate", CertificateRequest, Issued, ANYONE)
 PING = PeerMethod("/cluster/ping", NoneType, Nothing, ANYONE, timeout_s=1.5, verb="GET")
 MEMBERSHIP = PeerMethod("/cluster/membership", NoneType, MembershipState, timeout_s=5, verb="GET")
 DEPARTURE = PeerMethod("/cluster/departure", NoneType, Nothing, timeout_s=3)
-# These two come from a node that has a manager's certificate and no part in the store yet.
+# These two come from a node that has a manager's certificate but is not a store member yet.
 JOIN = PeerMethod("/cluster/managers", ManagerJoin, ManagerJoined, MANAGERS, timeout_s=40)
 PROMOTION = PeerMethod("/cluster/managers/promotion", Promotion, Nothing, MANAGERS, timeout_s=40)

@@ -32,7 +32,7 @@ log = logging.getLogger(__name__)
 CFSSL = "cfssl"
 ANSWER_S = 5.0
 MOST_BYTES = 256 << 10
-CROSS_PROFILE = "CA"  # of CFSSL's configuration: what Docker asks for to have a root signed
+CROSS_PROFILE = "CA"  # the CFSSL profile that Docker requests for cross-signing a root
 SIGN = "/sign"
 INFO = "/info"
 
@@ -130,7 +130,7 @@ class ExternalSigner(msgspec.Struct, frozen=True):
     async def _try_urls(
         self, urls: Sequence[str], root: str, asked: object, refusal: Callable[[str], str]
     ) -> str:
-        """Return the first certificate for which `refusal` returns "", or raise SigningFailed."""
+        """Return the first certificate for which `validate` returns "", or raise SigningFailed."""
         failure = SigningFailed("", "no URL is known")
         for url in urls:
             try:
@@ -157,7 +157,7 @@ class ExternalSigner(msgspec.Struct, frozen=True):
         raise NoExternalCA(which)
 
     async def fetch_root(self, url: str) -> str:
-        """Ask the CA's server for its own certificate, trusting the machine's roots."""
+        """Ask the CA's server for its own certificate, trusting the host's root CAs."""
         if not url.endswith(SIGN):
             raise InvalidArgument(f"external CA {url}: specify its certificate with cacert=FILE")
         answer = await self._ask(url.removesuffix(SIGN) + INFO, "", {"label": ""})

@@ -3,14 +3,14 @@
     <data-root>/swarm/
       state.json    who and where this node is, which managers it knows, a join that isn't done yet
       keyring       certificate, key, roots; managers: the store's data keys. Encrypted with the
-                    unlock key while managers are to be locked
+                    unlock key while autolock is on
       etcd/         the store's member (managers)
       backups/      snapshots of the store (managers)
-      worker/       the agent's
+      worker/       the agent's task records
     <exec-root>/swarm/
-      node.crt node.key roots.crt   the keyring's, for TLS: gone with the next boot
+      node.crt node.key roots.crt   copies from the keyring, for TLS; lost at reboot
 
-Each file is replaced as a whole, so a crash leaves the old one or the new one.
+Each file is replaced atomically, so a crash leaves the old one or the new one.
 """
 
 import secrets
@@ -61,7 +61,7 @@ class MemberState(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True)
     cluster_id: str = ""
     role: str = ""
     managers: dict[str, str] = {}
-    founded: bool = False  # this node began the store
+    founded: bool = False  # this node created the store
     store_joined: bool = False
     external: bool = False  # the store is in an external etcd
     availability: str = ""
@@ -75,7 +75,7 @@ class Keyring(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     renewed_s: int = 0  # Unix time; a renewed certificate is backdated
     data_keys: tuple[bytes, ...] = ()
     unlock_key: str = ""  # with which the file is encrypted
-    founding: Cluster | None = None  # made by `init`, and not yet in the store
+    founding: Cluster | None = None  # created by `init`, and not yet in the store
 
 
 class _Sealed(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):

@@ -1,6 +1,6 @@
 """Tracks which managers answer: each manager pings the others every second or two.
 
-For `docker node ls` and for the question whether a manager may go without losing the quorum.
+Used by `docker node ls`, and to decide whether a manager can leave without losing the quorum.
 """
 
 import asyncio
@@ -16,7 +16,7 @@ PERIOD_S = 1.5
 
 
 class Reachability:
-    """Pings the other managers. `own`, and managers not asked yet, count as reachable."""
+    """Pings the other managers. This node, and managers not pinged yet, count as reachable."""
 
     def __init__(self, store: Store, client: PeerClient, own: str) -> None:
         self._store = store
@@ -43,7 +43,7 @@ class Reachability:
     async def _is_answering(self, address: str) -> bool:
         try:
             await self._client.call(address, PING, None)
-        except SampanError:  # whatever it says, it isn't a manager that works
+        except SampanError:  # any error means that it isn't a working manager
             return False
         return True
 

@@ -41,7 +41,7 @@ class Roles:
         self._tidy_at = 0.0
 
     async def run(self) -> None:
-        """Promote and demote nodes as their specs ask, and tidy etcd's members, until cancelled."""
+        """Reconcile node roles with their specs, and prune stale etcd members, until cancelled."""
         with self._store.watch() as commits:
             while True:
                 for node in self._store.tables.all(Node):
@@ -51,7 +51,10 @@ class Roles:
                 await _wait_for_node_change(commits)
 
     async def _change(self, node: Node) -> None:
-        """Give the node the role that its spec asks for; this leader hands over first."""
+        """Give the node its desired role, and log failures.
+
+        To demote itself, this leader only transfers leadership.
+        """
         try:
             if node.spec.Role == "manager":
                 await self._store.apply(Update(replace(node, role="manager")))
@@ -73,7 +76,10 @@ class Roles:
         await self._store.apply(Update(replace(node, role="worker", manager=None)))
 
     async def hand_over(self) -> None:
-        """Let another manager lead. Raises LastManager, LossOfQuorum, NoQuorum."""
+        """Transfer leadership to a reachable manager; do nothing if none qualifies.
+
+        Raises LastManager, LossOfQuorum or NoQuorum.
+        """
         reachable = self._reachability.map_reachable()
         self._members.check_removal(reachable, self._own)
         for node in self._store.tables.all(Node):
@@ -84,7 +90,8 @@ class Roles:
                 return
 
     async def _tidy(self) -> None:
-        """Remove etcd members that belong to no node, or have had no vote, for PATIENCE_S."""
+        """Remove etcd members that have had no node, or been learners, for too long; log failures.
+        """
         known = {node.manager.member_id for node in self._store.tables.all(Node) if node.manager}
         now = asyncio.get_running_loop().time()
         if now < self._tidy_at and not self._strangers:

@@ -37,7 +37,7 @@ def update_cluster(
 ) -> Cluster:
     """Return the cluster with the new spec, rotated secrets and any requested next root.
 
-    Pass the result to `confirm` before storing it. Raises InvalidArgument.
+    Pass the result to `verify_external_cas` before storing it. Raises InvalidArgument.
     """
     defaults.check_settings(spec)
     new = replace(cluster, version=version, spec=spec)
@@ -68,7 +68,8 @@ def begin_rotation(cluster: Cluster) -> Cluster:
     """Return the cluster with a next root, taken from the spec or generated.
 
     Requesting the current root cancels any rotation and replaces the stored key. `next_ca_cross`
-    remains empty if an external CA must sign it (see `confirm`). Raises InvalidArgument.
+    remains empty if an external CA must sign it (see `verify_external_cas`). Raises
+    InvalidArgument.
     """
     given = cluster.spec.CAConfig
     key = ""
@@ -102,7 +103,8 @@ def _drop_next_root(cluster: Cluster) -> Cluster:
 
 async def fetch_external_root(spec: SwarmSpec, signer: ExternalSigner) -> tuple[SwarmSpec, str]:
     """Return a new swarm's spec with the certificates of its external CAs, and their root or "".
-    Servers are asked for certificates that aren't given. Raises Refused, SigningFailed.
+
+    Missing certificates are fetched from the CAs' servers. Raises Refused or SigningFailed.
     """
     authorities = spec.CAConfig.ExternalCAs or []
     check_external(authorities)
@@ -145,7 +147,7 @@ async def confirm(cluster: Cluster, signer: ExternalSigner) -> Cluster:
 
 
 class RootRotation:
-    """Ends a rotation, on the leader, when all nodes have certificates of the next root."""
+    """Completes a rotation, on the leader, when all nodes have certificates of the next root."""
 
     def __init__(self, store: Store) -> None:
         self._store = store

@@ -27,7 +27,7 @@ from sampan.swarm.states import NodeState
 from sampan.swarm.store.interface import NoQuorum, Store, update_node
 
 LEFT = "the node has left the swarm"
-TURN_S = 20.0  # how long a new manager waits for another one that is just learning
+TURN_S = 20.0  # how long a new manager waits while another one is still a learner
 
 
 class OtherStore(InvalidArgument):
@@ -100,7 +100,7 @@ class MembershipRoutes(Collaborator):
         member_id = node_id
         initial: dict[str, str] = {}
         if self.members is not None:
-            if self.quicken():  # the caller asks again
+            if self.quicken():  # the caller retries
                 raise Unavailable("the swarm's store is restarting to accept a second manager")
             member_id, initial = await _admit(self.members, wanted)
         manager = Manager(addr=wanted.addr, member_id=member_id, peer_url=wanted.peer_url)
@@ -149,5 +149,5 @@ async def _add_learner(members: Members, wanted: ManagerJoin) -> EtcdMember:
     while True:
         try:
             return await members.add(wanted.peer_url)
-        except (EtcdRefused, NoQuorum):  # or members that etcd hasn't seen well for long
+        except (EtcdRefused, NoQuorum):  # or members have not been healthy for long enough
             await asyncio.sleep(0.2)

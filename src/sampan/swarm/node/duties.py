@@ -28,7 +28,7 @@ class ManagerContext(Struct, frozen=True):
 
 
 class ManagerSide(Struct, frozen=True):
-    """A manager's routes, and the components that run beside them."""
+    """A manager's routes, and the components that run on every manager."""
 
     routes: Sequence[PeerRoute] = ()
     components: Sequence[SwarmComponent] = ()
@@ -48,9 +48,9 @@ class AgentContext(Struct, frozen=True):
 class Duties(Struct, frozen=True):
     """Factories that are called each time the node assumes a role.
 
-    `leave`: remove the containers and networks that the swarm has put here; idempotent.
-    `exchange`: what every member serves to the others, workers too.
-    `external`: the etcd to use in place of one of the manager's own.
+    `leave` removes the swarm's containers and networks from this node, and is idempotent.
+    `exchange` has the routes that every member serves, including workers. `external` is the etcd to
+    use instead of an embedded one.
     """
 
     manager: Callable[[ManagerContext], ManagerSide]

@@ -1,7 +1,8 @@
 """A manager's use of an external etcd: no local member, no backups, and an elected leader.
 
-`init` claims the prefix, which must be free (`settle`). `join` gets the data keys from another
-manager and verifies the prefix's owner. The last manager to leave deletes the swarm's objects.
+`init` claims the prefix, which must be free (`ensure_ownership`). `join` gets the data keys from
+another manager and verifies the prefix's owner. The last manager to leave deletes the swarm's
+objects.
 """
 
 import asyncio
@@ -21,9 +22,7 @@ AGAIN_S = 0.3
 
 
 class ExternalStore:
-    """A manager's access to an external etcd. The caller closes `client` and `members`, which has a
-    client for each endpoint.
-    """
+    """A manager's access to an external etcd. The caller closes `client` and `endpoint_clients`."""
 
     def __init__(self, etcd: ExternalEtcd, state: MemberState) -> None:
         self.client = etcd.client()
@@ -36,7 +35,7 @@ class ExternalStore:
         self.ownership = PrefixOwnership(self.client, etcd.prefix)
 
     async def settle(self, *, founds: bool) -> None:
-        """Claim the prefix (`founds`) or verify its owner, retrying until etcd responds.
+        """Claim the prefix (`is_founder`) or verify its owner, retrying until etcd responds.
 
         Raises PrefixInUse, NotThisSwarm or EtcdRefused.
         """

@@ -1,7 +1,7 @@
 """This node's identity in the swarm, on disk and in memory.
 
 `NodeIdentity` is the state and the keyring (see membership/files); `KeyringLock` keeps the keyring
-encrypted as the cluster says; `make_member_settings` are those of the manager's own etcd member.
+encrypted as the cluster says; `make_member_settings` configures the manager's embedded etcd member.
 """
 
 from msgspec.structs import replace

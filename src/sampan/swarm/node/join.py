@@ -1,7 +1,7 @@
 """Obtains a joining node's certificate, and announces a node's departure.
 
-    pending --certificate kept--> member          no manager in reach, not ready: again each second
-       '-----refused, or given up--> the reason
+    pending --certificate kept--> member          no manager reachable or ready: retry each second
+       '-----refused, or given up--> error
 
 The node fetches the root over an unverified connection and checks it against the token's digest. It
 then requests a certificate over a connection that trusts only that root, so the secret reaches only

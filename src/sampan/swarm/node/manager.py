@@ -5,8 +5,8 @@
     server        listens once the replica is there
     leader        components of the one manager that leads
 
-With an external etcd (`duties.external`), there is no member; see external_store.py. `ready` is set
-once the store is usable. `run` can be cancelled or killed at any point: a joining manager saves
+With an external etcd (`factories.external`), there is no member; see external_store.py. `ready` is
+set once the store is usable. `run` can be cancelled or killed at any point: a joining manager saves
 `store_joined` only once its member can vote, and every earlier step is idempotent.
 """
 
@@ -82,7 +82,7 @@ class ManagerRole:
     ) -> None:
         self.ready = asyncio.Event()
         self.store: EtcdStore | None = None
-        self.backups: Backups | None = None  # of its own etcd only
+        self.backups: Backups | None = None  # only with an embedded etcd
         self.process = EtcdProcess(make_member_settings(identity))
         self._identity = identity
         self._credentials = credentials
@@ -167,7 +167,7 @@ class ManagerRole:
         await self._roster.remove(node.manager.member_id)
 
     def _drop_store(self) -> None:
-        """Mark the manager as not ready, and let go of its store object."""
+        """Mark the manager as not ready, and clear `store`."""
         self.ready.clear()
         self.store = None
 
@@ -207,7 +207,7 @@ class ManagerRole:
             keyring = self._identity.keyring
             founds = keyring is not None and keyring.founding is not None
             if not settings.has_been_member and not founds:
-                raise StoreMissing(settings.data_dir)  # etcd would begin an empty one
+                raise StoreMissing(settings.data_dir)  # etcd would create an empty store
             if settings.has_been_member and founds:
                 # If killed during its first start, etcd waits forever for members that it had not
                 # recorded. Nothing has used this store yet, so recreate it.
@@ -240,7 +240,7 @@ class ManagerRole:
         stack.push_async_callback(crew.stop)
 
     async def _join_store(self, peer_url: str) -> ManagerJoined:
-        """Ask the managers for a place in the store, and save the data keys that they send."""
+        """Request store membership from the managers, and save the data keys that they send."""
         wanted = ManagerJoin(
             addr=self._identity.state.advertise,
             peer_url=peer_url,
@@ -257,7 +257,7 @@ class ManagerRole:
     async def _ask_until_done(
         self, method: PeerMethod[Question, Reply], question: Question
     ) -> Reply:
-        """Repeat a call to the managers until one does it. Raises InvalidArgument."""
+        """Retry a call to the managers until it succeeds. Raises InvalidArgument."""
         while True:
             try:
                 return await self._caller.ask(method, question)
@@ -329,8 +329,10 @@ class ManagerRole:
 async def create_first_objects(
     store: Store, identity: NodeIdentity, members: Members | None, peer_url: str
 ) -> None:
-    """After `init`, store the cluster, this node and the ingress network, unless that is done.
-    `members` is None with an external etcd.
+    """After `init`, store the cluster, this node and the ingress network.
+
+    Idempotent. Then removes the pending cluster from the keyring. `members` is None with an
+    external etcd.
     """
     assert identity.keyring is not None
     cluster = identity.keyring.founding

@@ -42,12 +42,15 @@ log = logging.getLogger(__name__)
 
 CHANCE = SystemRandom()
 PERIOD_S = 2.0
-ETCD_RESTART_S = 8.0  # managers restart their members at different moments within this
+ETCD_RESTART_S = 8.0  # managers restart their members at a random time within this
 LOOPBACK = {"0.0.0.0": "127.0.0.1", "::": "::1"}
 
 
 class MemberRole:
-    """Runs the agent and, by role, the manager. `docker info` shows `error`; "" if all is well."""
+    """Runs the agent and, by role, the manager.
+
+    `docker info` shows `error`; "" if there is none.
+    """
 
     def __init__(self, identity: NodeIdentity, duties: Duties, workers: Workers) -> None:
         self.error = ""
@@ -65,7 +68,7 @@ class MemberRole:
         self._managing = ComponentSupervisor()
         self._exchange = ComponentSupervisor()
         self._renew_at = self._choose_renewal()
-        self._followed = 0  # the revision that a lone manager's membership is known for
+        self._followed = 0  # the store revision at a single manager's last poll
 
     @property
     def _keyring(self) -> Keyring:
@@ -145,7 +148,7 @@ class MemberRole:
         return list(self._identity.state.managers.values())
 
     def _list_to_ask(self) -> list[str]:
-        """Return the other managers' addresses, or the own one if there is no other."""
+        """Return the other managers' addresses, or the local address if there is no other."""
         state = self._identity.state
         host = LOOPBACK.get(state.listen_host, state.listen_host)
         own = join_address(host, state.listen_port)
@@ -163,7 +166,7 @@ class MemberRole:
         return {node.id: node.manager.addr for node in nodes if node.manager}
 
     async def _keep_up(self) -> None:
-        """Ask a manager for this node's membership and follow it; note or log failures."""
+        """Fetch and apply this node's membership; log failures or record them in `error`."""
         store = self.manager.store if self.manager and self.manager.is_alone else None
         revision = store.tables.revision if store else 0
         if revision and revision == self._followed and datetime.now(UTC) < self._renew_at:
@@ -265,7 +268,7 @@ def _find_issuer_key(roots: str, certificate: str) -> str:
 def has_lost_root(before: str, after: str) -> bool:
     """Return whether a root of `before` is missing in `after`, as when a rotation has ended.
 
-    An etcd that still trusts the old root alone would refuse the other managers for good.
+    An etcd that still trusts the old root alone would refuse the other managers permanently.
     """
     return not set(split_roots(before)) <= set(split_roots(after))
 

@@ -89,8 +89,10 @@ class SwarmNode:
         *,
         advertise: str = "",
     ) -> None:
-        """`interfaces` lists those by which other nodes could reach this one; `advertise` is the
-        address for requests that name none.
+        """Create an inactive node.
+
+        `interfaces` lists those through which other nodes could reach this one. `advertise` is the
+        default advertise address.
         """
         self._advertise = advertise
         self._files = files
@@ -235,7 +237,7 @@ class SwarmNode:
         return get_cluster(self.store())
 
     async def take_snapshot(self) -> None:
-        """Take a snapshot of the store now, if this manager has an etcd of its own."""
+        """Take a snapshot of the store now, if this manager has an embedded etcd."""
         manager = self._member.manager if self._member else None
         if manager and manager.backups:
             await manager.backups.take()
@@ -273,7 +275,7 @@ class SwarmNode:
         return self._member is not None and not (self.is_ready or self._member.error)
 
     def manager_states(self) -> Mapping[str, ManagerState]:
-        """Return each manager's state by node id; empty if this node is no manager."""
+        """Return each manager's state by node id; empty if this node is not a manager."""
         manager = self._member.manager if self._member else None
         return manager.states() if manager else {}
 
@@ -406,7 +408,7 @@ class SwarmNode:
         self._crew.start([self._member])
 
     async def _join(self, attempts: int | None) -> None:
-        """Get a certificate and start the member; note why if that is refused or given up."""
+        """Get a certificate and start the member; record and log the error on failure."""
         assert self._identity is not None
         try:
             issued = await obtain_certificate(self._identity, attempts)
@@ -414,7 +416,8 @@ class SwarmNode:
             log.error(fields("not joined", reason=error.message))
             self._error = error
             return
-        member = MemberRole(self._identity, self._duties, self._workers)  # first asks who answered
+        # Polls the join addresses first.
+        member = MemberRole(self._identity, self._duties, self._workers)
         if issued.managers:
             await self._identity.save(replace(self._identity.state, managers=issued.managers))
         self._member = member
@@ -428,7 +431,8 @@ class SwarmNode:
 
 
 async def wait_until(condition: Callable[[], bool], limit_s: float | None = None) -> None:
-    """Poll `condition` until it holds; return without an error after `limit_s` or WAIT_S."""
+    """Poll `condition` until it holds; return without an error after the timeout (default: 20 s).
+    """
     with suppress(TimeoutError):
         async with asyncio.timeout(WAIT_S if limit_s is None else limit_s):
             while not condition():  # noqa: ASYNC110 - made of several parts' states

@@ -22,7 +22,7 @@ Levels = tuple[str, ...]
 
 
 def choose_moves(service: Service, tables: Tables, nodes: Iterable[Node]) -> Iterator[Task]:
-    """Yield the tasks that should move, most useful first. `nodes` may take them."""
+    """Yield the tasks that should move, most useful first. `nodes` are the possible targets."""
     there = NodeSet()
     for node in tables.all(Node):
         there.put_node(node, tables.tasks_on(node.id))

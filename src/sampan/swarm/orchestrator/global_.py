@@ -1,7 +1,7 @@
 """Global services: one task on every node that the placement rules allow.
 
     node ready and active, rules met    one task there
-    paused                              what is there stays; nothing new, no update
+    paused                              existing tasks remain; no new ones, no update
     drained, down, gone, rules not met  shut down
 
 Keys are (service, node); an empty node means all of them. Tasks are bound to their node from the
@@ -78,7 +78,7 @@ class GlobalServices(SlotKeeper[Key]):
         return places
 
     def _plan_place(self, service: Service, node_id: str, staying: Slot) -> Iterable[Group]:
-        """Plan the service's task on one node, and append updatable tasks to `staying`."""
+        """Plan the service's task on one node, and append updatable tasks to `retained`."""
         node = self.tables.find(Node, node_id)
         tasks = self.tables.tasks_at((service.id, 0, node_id))
         if node is None:

@@ -3,7 +3,7 @@
 A replicated job has slots 1 to TotalCompletions, of which MaxConcurrent run at a time; a slot is
 done when a task of it completed, and given up when its restart policy allows no more. A global
 job runs once on every node that fits. Tasks are desired complete. Those of an earlier iteration
-are removed, but for the history of a job with a schedule (scheduled.py). Failed tasks get their
+are removed, except for the history of a job with a schedule (scheduled.py). Failed tasks get their
 successors from the restarter.
 """
 
@@ -41,7 +41,7 @@ class Jobs(Reconciler[str]):
         return (service.id for service in self.tables.all(Service) if is_job(service))
 
     def keys(self, event: StoreEvent) -> Iterable[str]:
-        """Return the ids of the jobs to plan now; after a task's end, plan its job later."""
+        """Return the ids of the jobs to plan now; when a task ends, plan its job later."""
         item = event.item
         if isinstance(item, Service):
             return () if event.action == StoreAction.REMOVED or not is_job(item) else (item.id,)

@@ -1,6 +1,6 @@
 """Reads a service's modes, counts and policies from its spec, with their defaults.
 
-Specs are kept as given; whoever reads one of these members reads it through here. Defaults are
+Specs are stored as given, so these fields must be read through this module. Defaults are
 Docker's: 1 replica; restart on any condition after 5 s, without limit; updates one by one, stop
 first, watched for 5 s, paused at the first failure.
 """
@@ -56,7 +56,7 @@ class Order(StrEnum):
 class TaskRestartPolicy(Struct, frozen=True):
     condition: Condition = Condition.ANY
     delay_ns: int = RESTART_DELAY_NS
-    max_attempts: int = 0  # 0: any number
+    max_attempts: int = 0  # 0: unlimited
     window_ns: int = 0  # 0: unlimited window
 
 

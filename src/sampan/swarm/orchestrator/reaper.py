@@ -90,11 +90,11 @@ def _can_delete(task: Task) -> bool:
 
 class HistoryReaper(Reconciler[Place]):
     def seed(self) -> Iterable[Place]:
-        """Return the places (a service's slot or node) of all tasks, to plan at the start."""
+        """Return the keys (a service's slot or node) of all tasks, to plan at the start."""
         return {get_place(task) for task in self.tables.all(Task)}
 
     def keys(self, event: StoreEvent) -> Iterable[Place]:
-        """Return the place of a new or ended task, or all places if the history limit changed."""
+        """Return the slot of a new or ended task, or all slots if the history limit changed."""
         item = event.item
         if isinstance(item, Cluster):
             return self.seed() if _has_new_limit(event) else ()
@@ -104,7 +104,7 @@ class HistoryReaper(Reconciler[Place]):
         return (get_place(item),) if is_news else ()
 
     def plan(self, key: Place) -> Iterable[Group]:
-        """Plan the deletion of the place's oldest finished tasks beyond the history limit."""
+        """Plan the deletion of the slot's oldest finished tasks beyond the history limit."""
         service = self.tables.find(Service, key[0])
         limit = get_history_limit(self.tables)
         if service is None or limit < 0:
