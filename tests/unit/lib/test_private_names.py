@@ -1,6 +1,5 @@
-"""What uses a private part of Python or PyYAML also works where that part has changed."""
+"""The code that uses Python's private JSON accelerator also works if that module has changed."""
 
-import os
 import subprocess
 import sys
 
@@ -20,10 +19,8 @@ except jsontext.NotJson:
 """
 
 
-def run_python(code, **variables):
-    words = [sys.executable, "-c", f"import sys\n{code}"]
-    environment = os.environ | variables
-    return subprocess.check_output(words, env=environment, text=True)
+def run_python(code):
+    return subprocess.check_output([sys.executable, "-c", f"import sys\n{code}"], text=True)
 
 
 @pytest.mark.parametrize(
@@ -40,23 +37,3 @@ def test_json_does_without_the_accelerator(change):
 
 def test_this_python_needs_no_fallback_for_json():
     assert run_python("import sampan.lib.jsontext; print('json' in sys.modules)") == "False\n"
-
-
-def test_a_pyyaml_that_needs_real_patterns_gets_them(tmp_path):
-    (tmp_path / "yaml").mkdir()
-    (tmp_path / "yaml/part.py").write_text("import re\nWORD = re.compile('a')")
-    (tmp_path / "yaml/__init__.py").write_text(
-        "import re\nfrom .part import WORD\nre.match(WORD, '')"
-    )
-    code = "from sampan.lib.text.yamlpackage import yaml; print(yaml.WORD)"
-    assert run_python(code, PYTHONPATH=str(tmp_path)) == "re.compile('a')\n"
-
-
-@pytest.mark.parametrize(("threads", "kind"), [(0, "LatePattern"), (1, "Pattern")])
-def test_patterns_are_put_off_only_where_no_other_thread_runs(threads, kind):
-    code = f"""import threading
-for _ in range({threads}):
-    threading.Thread(target=threading.Event().wait, daemon=True).start()
-from sampan.lib.text.yamlpackage import yaml
-print(type(yaml.reader.Reader.NON_PRINTABLE).__name__, yaml.safe_load("a: 1"))"""
-    assert run_python(code) == f"{kind} {{'a': 1}}\n"

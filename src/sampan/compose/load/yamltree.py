@@ -17,8 +17,9 @@ from collections.abc import Iterator
 from contextlib import suppress
 from typing import Any
 
+import yaml
+
 from sampan.compose.load.failures import BadSyntax, Path, join_path
-from sampan.lib.text.yamlpackage import yaml
 
 MAX_NODES = 500_000
 MAX_DEPTH = 200

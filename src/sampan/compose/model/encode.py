@@ -13,11 +13,12 @@ import io
 from functools import cmp_to_key
 from typing import Any
 
+import yaml
+
 from sampan.compose.load.yamltree import parse_plain_scalar
 from sampan.lib.go.gofloat import format_float
 from sampan.lib.jsontext import encode
 from sampan.lib.text.latepattern import compile_late
-from sampan.lib.text.yamlpackage import yaml
 
 _ESCAPES = {sign: f"\\u{ord(sign):04x}" for sign in "<>&\u2028\u2029"}
 _ESCAPED = compile_late("[<>&\u2028\u2029\udc80-\udcff]")
