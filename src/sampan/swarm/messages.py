@@ -19,10 +19,8 @@ from sampan.swarm.networkstate import NodeNetworks
 from sampan.wire.services import DriverConfig
 
 
-class DownMessage(
-    msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, tag_field="kind", tag=str.lower
-):
-    """A message from the manager to the agent. Its `kind` on the wire follows the class's name."""
+class DownMessage(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, tag_field="kind"):
+    """A message from the manager to the agent. Older versions rely on each class's `tag`."""
 
 
 class Hello(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -38,7 +36,7 @@ class Hello(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     exchange_addr: str = ""  # where it serves other nodes while it is a worker
 
 
-class Welcome(DownMessage, frozen=True, kw_only=True):
+class Welcome(DownMessage, frozen=True, kw_only=True, tag="welcome"):
     """The first message of a session. `period_ns` is the time between two heartbeats."""
 
     session: str
@@ -57,7 +55,7 @@ class ManagerAddresses(DownMessage, frozen=True, kw_only=True, tag="managers"):
     addresses: tuple[str, ...]
 
 
-class Assigned(DownMessage, frozen=True, kw_only=True, omit_defaults=True):
+class Assigned(DownMessage, frozen=True, kw_only=True, omit_defaults=True, tag="assigned"):
     """The tasks that the node must run, or the changes to them.
 
     With `complete`, the node must remove all tasks, secrets and configs that aren't listed.
@@ -89,7 +87,7 @@ class TaskLogOptions(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=Tr
     until_ns: int = 0
 
 
-class LogsWanted(DownMessage, frozen=True, kw_only=True):
+class LogsWanted(DownMessage, frozen=True, kw_only=True, tag="logswanted"):
     """Subscribes to the logs of some of this node's tasks."""
 
     subscription: str
@@ -97,15 +95,15 @@ class LogsWanted(DownMessage, frozen=True, kw_only=True):
     options: TaskLogOptions
 
 
-class LogsUnwanted(DownMessage, frozen=True, kw_only=True):
+class LogsUnwanted(DownMessage, frozen=True, kw_only=True, tag="logsunwanted"):
     subscription: str
 
 
-class Alive(DownMessage, frozen=True, kw_only=True):
+class Alive(DownMessage, frozen=True, kw_only=True, tag="alive"):
     """A keepalive."""
 
 
-class Barrier(DownMessage, frozen=True, kw_only=True):
+class Barrier(DownMessage, frozen=True, kw_only=True, tag="barrier"):
     """A marker that the agent acknowledges when it has applied all earlier messages."""
 
     number: int

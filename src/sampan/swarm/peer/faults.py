@@ -1,4 +1,4 @@
-"""Encodes errors as JSON for other nodes, and decodes them into the same exception class."""
+"""Failures between nodes: as JSON on the wire, as the same kind of exception at the other end."""
 
 import msgspec
 
@@ -6,23 +6,23 @@ from sampan import errors
 from sampan.errors import Internal, SampanError
 from sampan.swarm.store.interface import NoQuorum, OutOfDate
 
-# The first class that an error is an instance of decides, so subclasses come first.
-_STATUSES: dict[type[SampanError], int] = {
-    NoQuorum: 503,
-    OutOfDate: 409,
-    errors.InvalidArgument: 400,
-    errors.NotFound: 404,
-    errors.AlreadyExists: 409,
-    errors.Conflict: 409,
-    errors.Denied: 403,
-    errors.Unauthenticated: 401,
-    errors.Unavailable: 503,
-    errors.Unsupported: 501,
-    errors.Cancelled: 499,
-    errors.DataLoss: 500,
-    errors.Internal: 500,
+# The error class and HTTP status of each kind. Nodes of older versions rely on the keys. The first
+# class that an error is an instance of determines its kind.
+_KINDS: dict[str, tuple[type[SampanError], int]] = {
+    "NoQuorum": (NoQuorum, 503),
+    "OutOfDate": (OutOfDate, 409),
+    "InvalidArgument": (errors.InvalidArgument, 400),
+    "NotFound": (errors.NotFound, 404),
+    "AlreadyExists": (errors.AlreadyExists, 409),
+    "Conflict": (errors.Conflict, 409),
+    "Denied": (errors.Denied, 403),
+    "Unauthenticated": (errors.Unauthenticated, 401),
+    "Unavailable": (errors.Unavailable, 503),
+    "Unsupported": (errors.Unsupported, 501),
+    "Cancelled": (errors.Cancelled, 499),
+    "DataLoss": (errors.DataLoss, 500),
+    "Internal": (errors.Internal, 500),
 }
-_KINDS = {kind.__name__: kind for kind in _STATUSES}
 
 
 class PeerFault(msgspec.Struct, frozen=True, kw_only=True):
@@ -32,19 +32,21 @@ class PeerFault(msgspec.Struct, frozen=True, kw_only=True):
 
 def encode(error: SampanError) -> tuple[int, bytes]:
     """Return the HTTP status and the body that report an error to another node."""
-    kind = next((kind for kind in _STATUSES if isinstance(error, kind)), Internal)
-    fault = PeerFault(kind=kind.__name__, message=error.message)
-    return _STATUSES.get(kind, 500), msgspec.json.encode(fault)
+    matching = (kind for kind, (error_class, _) in _KINDS.items() if isinstance(error, error_class))
+    kind = next(matching, "Internal")
+    _, status = _KINDS[kind]
+    return status, msgspec.json.encode(PeerFault(kind=kind, message=error.message))
 
 
 def decode(body: bytes) -> SampanError:
-    """Return the error in another node's response; Internal if it is unknown or malformed."""
+    """Return the error that another node's answer reports."""
     try:
         fault = msgspec.json.decode(body, type=PeerFault)
     except msgspec.DecodeError:
         return Internal("the response is not from a Sampan node: check the address and the port")
-    if fault.kind == NoQuorum.__name__:
+    error_class, _ = _KINDS.get(fault.kind, _KINDS["Internal"])
+    if error_class is NoQuorum:
         return NoQuorum()
-    if fault.kind == OutOfDate.__name__:
+    if error_class is OutOfDate:
         return OutOfDate()
-    return _KINDS.get(fault.kind, Internal)(fault.message)
+    return error_class(fault.message)
