@@ -57,6 +57,7 @@ _NEW_KEY = (
 
 class BackupJob:
     """One job: a backup, a restore, a restore test or a listing."""
+
     def __init__(self, folder: Path, client: Client, request: model.BackupRequest) -> None:
         self._folder = folder
         self._client = client

@@ -116,8 +116,7 @@ class AttachSession:
         self._stream.shutdown_write()
 
     def _make_detach_keys(self) -> DetachKeys | None:
-        """Return the detach key filter, or None unless both the container and stdin are terminals.
-        """
+        """Return the detach key filter, or None unless both the container and stdin are terminals."""
         if not (self._tty and sys.stdin.isatty()):
             return None
         from sampan.cli.terminal import DEFAULT_KEYS, DetachKeys, parse_keys

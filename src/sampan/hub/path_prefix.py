@@ -67,8 +67,7 @@ class Elsewhere(AbstractResource):
 
 
 class Later(Elsewhere):
-    """Routes that are added while the hub is already serving; requests wait until `open` is called.
-    """
+    """Routes that are added while the hub is already serving; requests wait until `open` is called."""
 
     def __init__(self) -> None:
         self.routes = web.UrlDispatcher()

@@ -354,8 +354,7 @@ class SandboxController:
         return self._publisher.publish(container_id, target, requests, self._get_host_ip(netns))
 
     def _get_host_ip(self, netns: Sandbox) -> str:
-        """Return the default host IP for published ports, from the gateway network or the daemon.
-        """
+        """Return the default host IP for published ports, from the gateway network or the daemon."""
         outward = endpoints.find_gateway_endpoint(netns.endpoints.values())
         options = self._table.get(outward.network_id).options if outward else {}
         return options.get(OPTION_HOST_IP) or self._settings.host_ip

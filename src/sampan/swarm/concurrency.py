@@ -14,8 +14,7 @@ async def cancel_all(tasks: Iterable[asyncio.Future[Any]]) -> None:
 
 
 async def run_until_first(*works: Awaitable[object]) -> int:
-    """Run until the first one finishes, cancel the others, and return its index or raise its error.
-    """
+    """Run until the first one finishes, cancel the others, and return its index or raise its error."""
     tasks = [asyncio.ensure_future(work) for work in works]
     try:
         await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)

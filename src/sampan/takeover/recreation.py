@@ -196,8 +196,7 @@ class Maker:
         self._fill(container, self._made[container["Id"]])
 
     def _define(self, container: Json) -> ContainerDefinition:
-        """Return the container's definition, without the settings that it inherits from its image.
-        """
+        """Return the container's definition, without the settings that it inherits from its image."""
         inspected = codec.convert(container, InspectedContainer)
         image = self._client.get(
             f"/images/{self._images.get(inspected.Image, inspected.Image)}/json"

@@ -34,9 +34,7 @@ _SMALL_BYTES = 32 << 10
 _BATCH_ENTRIES = 64
 _ROOT_FLAGS = os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC
 
-Change = Callable[
-    [TarEntry, str], TarEntry
-]  # (entry, target path) -> the entry to write
+Change = Callable[[TarEntry, str], TarEntry]  # (entry, target path) -> the entry to write
 
 
 class CopyFailed(InvalidArgument):

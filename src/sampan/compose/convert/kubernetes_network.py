@@ -1,9 +1,9 @@
 """Converts a service's ports and names to Kubernetes Services.
 
-    <name>            the name that other pods resolve: ClusterIP with every port, or headless
-                      (`clusterIP: None`) if the file lists no port, so that any port is reachable
-    <alias>           the same for each network alias and container name
-    <name>-published  LoadBalancer or NodePort: the published ports
+<name>            the name that other pods resolve: ClusterIP with every port, or headless
+                  (`clusterIP: None`) if the file lists no port, so that any port is reachable
+<alias>           the same for each network alias and container name
+<name>-published  LoadBalancer or NodePort: the published ports
 """
 
 from sampan.compose.convert.kubernetes_scope import NODE_PORT, KubernetesScope, Manifest

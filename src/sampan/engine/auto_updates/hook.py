@@ -126,8 +126,7 @@ class UpdateHook:
             self.close()
 
     def _accept(self) -> asyncio.BaseProtocol:
-        """Return a new connection's handler with a time limit, or reject it if there are too many.
-        """
+        """Return a new connection's handler with a time limit, or reject it if there are too many."""
         if len(self._server.connections) >= MOST_CONNECTIONS:
             return _Refusal()
         handler = self._server()

@@ -291,8 +291,7 @@ class ImageUpdater(ContainerVerb, kw_only=True):
         return release, why_not
 
     async def _finish(self, members: list[Watched]) -> None:
-        """Record that the group's update has finished, so that its window and interval apply again.
-        """
+        """Record that the group's update has finished, so that its window and interval apply again."""
         for member in members:
             history = self.checker.get_history(member)
             if history.begun_ns:
@@ -370,8 +369,7 @@ class ImageUpdater(ContainerVerb, kw_only=True):
             self._updating.difference_update(names)
 
     async def _install(self, members: list[Watched], release: Sighting, image_id: Digest) -> None:
-        """Record the pending update in the histories, and install it for the members that are due.
-        """
+        """Record the pending update in the histories, and install it for the members that are due."""
         # A new digest may have the same image for this platform, and the pull may have outlasted
         # the window.
         due = [

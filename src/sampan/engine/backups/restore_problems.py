@@ -25,8 +25,7 @@ class RestoreProblems:
         return [Advice(f"Backup {running.backup} is being restored; still to come: {titles}")]
 
     async def _find(self) -> list[ProblemFinding]:
-        """Return a finding for an unfinished restore, after updating the records' pending starts.
-        """
+        """Return a finding for an unfinished restore, after updating the records' pending starts."""
         await self._store.review_starts()
         running = self._store.find_running()
         findings = []

@@ -162,6 +162,7 @@ class GitClones:
 
 class _Git:
     """Runs git for one remote and converts its errors."""
+
     def __init__(self, program: Git, remote: str) -> None:
         self._git = program
         self._remote = remote

@@ -28,8 +28,7 @@ class ImageFacts(Struct, frozen=True):
 
 
 class SourcePolicy(Protocol):
-    """All methods raise SourceDenied, and Unsupported for metadata that this engine can't provide.
-    """
+    """All methods raise SourceDenied, and Unsupported for metadata that this engine can't provide."""
 
     async def check_image(
         self,

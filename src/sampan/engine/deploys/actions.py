@@ -38,6 +38,7 @@ SETTLE_S = 0.5  # for `up --wait`, a container that exits this early doesn't cou
 
 class ResultUnknown(Conflict):
     """The daemon stopped as a migration or hook began, so it may or may not have run."""
+
     def __init__(self, what: str) -> None:
         super().__init__(f"the engine stopped as {what} began, so it was not run again")
 
@@ -370,6 +371,7 @@ class StepActions(ContainerVerb, kw_only=True):
 
     async def _check(self, run: ChangeRun, step: DeployStep) -> None:
         """Run the readiness check of each started container, and report its progress."""
+
         async def check(container: Container) -> None:
             lines: list[str] = []
 

@@ -26,6 +26,7 @@ DATA_OVERWRITTEN = "data overwritten"  # a key of `ChangeProgress.failures`
 
 class ReplicaFacts(Struct, frozen=True):
     """A replica's state. `has_started` is true if the container has ever started."""
+
     id: str
     is_running: bool
     has_started: bool

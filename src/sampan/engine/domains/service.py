@@ -126,6 +126,7 @@ class Domains(ContainerVerb, kw_only=True):
 
         Raises Unavailable if a running Caddy did not accept the change.
         """
+
         async def follow_undo() -> None:
             await self.live.starts.until(
                 lambda: successor not in [half.id for half in self.registry.list_halves()]

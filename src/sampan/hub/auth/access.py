@@ -171,8 +171,7 @@ class RegistryAccess(Collaborator, kw_only=True):
     def _challenge(
         self, request: web.Request, asked: Sequence[Grant], *, error: str = "", reason: str = ""
     ) -> Challenged:
-        """Build the error that sends the client to the token endpoint for the `requested` scopes.
-        """
+        """Build the error that sends the client to the token endpoint for the `requested` scopes."""
         fixed = "" if request.host == self.inner else self.public_url
         base = fixed or f"{request.scheme}://{request.host}"
         return Challenged(

@@ -48,8 +48,7 @@ class RuleRepairs:
         await asyncio.gather(*tasks, return_exceptions=True)
 
     def _on_change(self) -> None:
-        """Read the ruleset's change notifications, and start a repair if our rules may be affected.
-        """
+        """Read the ruleset's change notifications, and start a repair if our rules may be affected."""
         change = self._watch.drain()
         self._damaged |= change.lost_notices or self._table in change.tables
         self._rearranged |= bool(change.structure)

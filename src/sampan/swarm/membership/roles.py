@@ -90,8 +90,7 @@ class Roles:
                 return
 
     async def _tidy(self) -> None:
-        """Remove etcd members that have had no node, or been learners, for too long; log failures.
-        """
+        """Remove etcd members that have had no node, or been learners, for too long; log failures."""
         known = {node.manager.member_id for node in self._store.tables.all(Node) if node.manager}
         now = asyncio.get_running_loop().time()
         if now < self._tidy_at and not self._strangers:

@@ -431,8 +431,7 @@ class SwarmNode:
 
 
 async def wait_until(condition: Callable[[], bool], limit_s: float | None = None) -> None:
-    """Poll `condition` until it holds; return without an error after the timeout (default: 20 s).
-    """
+    """Poll `condition` until it holds; return without an error after the timeout (default: 20 s)."""
     with suppress(TimeoutError):
         async with asyncio.timeout(WAIT_S if limit_s is None else limit_s):
             while not condition():  # noqa: ASYNC110 - made of several parts' states

@@ -140,8 +140,7 @@ class ComposeContext:
         return (named or self.variables.get("COMPOSE_PROJECT_NAME", "")).lower()
 
     def project_name(self) -> str:
-        """Return the project's name, loading the Compose files unless `-p` is given without `-f`.
-        """
+        """Return the project's name, loading the Compose files unless `-p` is given without `-f`."""
         project = self.project_if_any()
         return project.name if project else self._get_given_name()
 

@@ -71,6 +71,7 @@ def run_rename(context: Context, _flags: Flags, names: list[str]) -> int:
 
 def run_wait(context: Context, _flags: Flags, names: list[str]) -> int:
     """Wait for each container to stop and print its exit code; return 1 if any wait fails."""
+
     def until_stopped(name: str) -> str:
         return str(context.client.post(container_path(name, "/wait"))["StatusCode"])
 

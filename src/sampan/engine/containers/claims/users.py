@@ -178,8 +178,7 @@ class DataUsers(Collaborator, kw_only=True):
 
     @contextmanager
     def updating(self, container: Container) -> Iterator[None]:
-        """Count a container as being updated during the block, and wake waiting tasks afterwards.
-        """
+        """Count a container as being updated during the block, and wake waiting tasks afterwards."""
         self._updated.add(container.id)
         try:
             yield

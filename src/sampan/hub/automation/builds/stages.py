@@ -25,8 +25,7 @@ class StageImages:
 
     @property
     def found(self) -> tuple[str, ...]:
-        """The images of all stages but the last, after success; empty if steps were inconsistent.
-        """
+        """The images of all stages but the last, after success; empty if steps were inconsistent."""
         return tuple(self._found) if self._is_sound else ()
 
     def see(self, text: str) -> None:

@@ -1,13 +1,13 @@
 """The names of a built image, locally and in the registries that it is pushed to. Pure.
 
-    name=a,b                        local names, and names in their registries with push=true
-    push=true,push-by-digest=true   no tag, locally or in the registry; only the digest. Used to
-                                    push single-platform images that are joined later
-    name-canonical=true             a@DIGEST also refers to the image
-    dangling-name-prefix=p          p@DIGEST also refers to the image; with
-                                    danging-name-empty-only (BuildKit's own spelling), only if it
-                                    has no other name
-    store=false                     no local name
+name=a,b                        local names, and names in their registries with push=true
+push=true,push-by-digest=true   no tag, locally or in the registry; only the digest. Used to
+                                push single-platform images that are joined later
+name-canonical=true             a@DIGEST also refers to the image
+dangling-name-prefix=p          p@DIGEST also refers to the image; with
+                                danging-name-empty-only (BuildKit's own spelling), only if it
+                                has no other name
+store=false                     no local name
 """
 
 from msgspec import Struct

@@ -156,8 +156,7 @@ class _Arguments:
     def _describe_arg(
         self, instruction: kinds.Arg, name: str, default: str | None, values: Mapping[str, str]
     ) -> _Arg:
-        """Describe an ARG; its value is the build argument if set, otherwise the expanded default.
-        """
+        """Describe an ARG; its value is the build argument if set, otherwise the expanded default."""
         value = self._given.get(name)
         if value is None:
             value = expand(default or "", values, self._file.escape)

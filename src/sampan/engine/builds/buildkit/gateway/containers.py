@@ -111,8 +111,7 @@ class ClientContainers(Collaborator, kw_only=True):
         find: FindResult,
         slot: ContainerSlot,
     ) -> None:
-        """Open a build job, create the container in it, and wait until the container is released.
-        """
+        """Open a build job, create the container in it, and wait until the container is released."""
         async with self.jobs.open(build.call({})) as job:
             parts, _ = await job.open_steps(parse_host_settings(build.attributes))
             await self._fill(parts, request, find, slot, job.lent)
