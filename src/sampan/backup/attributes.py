@@ -18,18 +18,18 @@ def read_attributes(path: Path) -> dict[str, bytes]:
         return {}
 
 
-def write_attributes(path: Path, facts: os.stat_result, attributes: dict[str, bytes]) -> None:
+def write_attributes(path: Path, file_stat: os.stat_result, attributes: dict[str, bytes]) -> None:
     """Set owner, mode, extended attributes and times, without following symlinks.
 
     Removes all other extended attributes. Errors from extended attributes are ignored.
     """
-    os.chown(path, facts.st_uid, facts.st_gid, follow_symlinks=False)
+    os.chown(path, file_stat.st_uid, file_stat.st_gid, follow_symlinks=False)
     with suppress(OSError):  # like restic, ignore attributes that the file system rejects
         for key in read_attributes(path).keys() - attributes.keys():
             os.removexattr(path, key, follow_symlinks=False)
     for key, value in attributes.items():
         with suppress(OSError):
             os.setxattr(path, key, value, follow_symlinks=False)
-    if not stat.S_ISLNK(facts.st_mode):
-        path.chmod(stat.S_IMODE(facts.st_mode))
-    os.utime(path, ns=(facts.st_atime_ns, facts.st_mtime_ns), follow_symlinks=False)
+    if not stat.S_ISLNK(file_stat.st_mode):
+        path.chmod(stat.S_IMODE(file_stat.st_mode))
+    os.utime(path, ns=(file_stat.st_atime_ns, file_stat.st_mtime_ns), follow_symlinks=False)

@@ -27,14 +27,14 @@ from sampan.linux.pidfd import read_start_tick
 from sampan.wire.execs import ExecInspect
 from sampan.wire.stdcopy import Demultiplexer, Stream
 
-_NOTE = "dump.json"
-_SLOT = r"(\d+|[0-9a-z]{25})"  # a global service's slot is the node ID
-_LATE_S = 10  # a dump that starts this long after its timeout is still found and killed
-_ROUNDS = 20  # rounds of killing a dump's leaf processes, before its main process
+_PID_FILE = "dump.json"
+_SLOT_PATTERN = r"(\d+|[0-9a-z]{25})"  # a global service's slot is the node ID
+_LATE_START_GRACE_S = 10  # a dump that starts this long after its timeout is still found and killed
+_KILL_ROUNDS = 20  # rounds of killing a dump's leaf processes, before its main process
 
 # `get` sets `value` to the first of the variables that is set, or to the file that NAME_FILE names.
 # The names are those of the official images and of Bitnami's. No password may become an argument.
-_READ = r"""get() {
+_GET_ENV_FUNCTION = r"""get() {
   for name; do
     eval "value=\$$name file=\$${name}_FILE"
     [ -n "$value" ] || [ -z "$file" ] || value=$(cat "$file")
@@ -86,19 +86,19 @@ $value
 END"""
 _SQLITE = "exec sqlite3 -readonly -bail -cmd '.timeout 60000' {} .dump"
 # Without pipefail, `pg_dump | gzip` succeeds whenever gzip does. Debian 12's sh lacks the option.
-_PIPE = """script={}
+_PIPEFAIL_WRAPPER = """script={}
 if (set -o pipefail) 2>/dev/null; then set -o pipefail
 elif command -v bash >/dev/null; then exec bash --posix -O xpg_echo -o pipefail -c "$script"; fi
 eval "$script" """
 # A command without lists, groups, substitutions, comments or here-documents.
 _SIMPLE_COMMAND = r"""(?:\\.|'[^']*'|"(?:\\.|[^"\\`(])*"|>&|>(?![|&])|[^|&;>(){}`#'"\\\n])+"""
 _SIGPIPE_STATUS = 128 + signal.SIGPIPE
-_SIGPIPE_ADVICE = (
+_SIGPIPE_HINT = (
     "a program wrote to a pipe whose reader had exited (SIGPIPE). "
     "If that is expected, write `(PROGRAM || true) | ...` in the label"
 )
 # An exec's output ends with its first process. A new child needs a moment to redirect its own.
-_BACKGROUND = """
+_BACKGROUND_CHECK = """
 status=$?
 set +u
 writes() { [ -n "$!" ] && [ "/proc/$!/fd/1" -ef "/proc/$$/fd/1" ]; }
@@ -121,7 +121,7 @@ class PlannedDump(msgspec.Struct, frozen=True):
     label: str
 
 
-def plan_passing_dumps(users: list[DataUser]) -> dict[str, PlannedDump]:
+def plan_ephemeral_dumps(users: list[DataUser]) -> dict[str, PlannedDump]:
     """Return by name the dumps of tasks and `--rm` containers, whose definitions aren't saved.
 
     A task's dump is named SERVICE.SLOT, so that it keeps its name when the task is replaced.
@@ -142,7 +142,9 @@ def plan_passing_dumps(users: list[DataUser]) -> dict[str, PlannedDump]:
 
 def find_service_dump(names: Collection[str], service: str) -> str | None:
     """Return the name of a swarm service's dump, or None unless it has exactly one."""
-    matches = [name for name in names if re.fullmatch(rf"{re.escape(service)}\.{_SLOT}", name)]
+    matches = [
+        name for name in names if re.fullmatch(rf"{re.escape(service)}\.{_SLOT_PATTERN}", name)
+    ]
     return matches[0] if len(matches) == 1 else None
 
 
@@ -151,12 +153,12 @@ def render_command(label: str) -> str:
     if label.startswith("sqlite:"):
         return _SQLITE.format(shlex.quote(label.removeprefix("sqlite:")))
     if label in PRESETS:
-        return _READ + PRESETS[label]
+        return _GET_ENV_FUNCTION + PRESETS[label]
     is_forking = re.search(r"(?<![&<>])&(?!&)", label)
     script = _allow_sigpipe(label)
     if is_forking:
-        script = f"eval {shlex.quote(script)}{_BACKGROUND}"
-    return _PIPE.format(shlex.quote(script)) if "|" in label else script
+        script = f"eval {shlex.quote(script)}{_BACKGROUND_CHECK}"
+    return _PIPEFAIL_WRAPPER.format(shlex.quote(script)) if "|" in label else script
 
 
 def _allow_sigpipe(script: str) -> str:
@@ -172,7 +174,7 @@ def _allow_sigpipe(script: str) -> str:
 
 
 def read_dump(
-    client: Client, container: str, label: str, work: Path, limit: str
+    client: Client, container: str, label: str, work_dir: Path, limit: str
 ) -> Iterator[bytes]:
     """Run the label's dump command in the container and yield its stdout.
 
@@ -180,71 +182,71 @@ def read_dump(
     DumpFailed on a nonzero exit status or after the duration `limit`, and EngineError.
     """
     command = ["sh", "-c", render_command(label)]
-    wanted = {"Cmd": command, "AttachStdout": True, "AttachStderr": True}
-    path = f"/exec/{client.post(f'/containers/{container}/exec', body=wanted)['Id']}"
+    exec_config = {"Cmd": command, "AttachStdout": True, "AttachStderr": True}
+    path = f"/exec/{client.post(f'/containers/{container}/exec', body=exec_config)['Id']}"
 
     def inspect() -> ExecInspect:
         return msgspec.convert(client.get(f"{path}/json"), ExecInspect)
 
     raw = client.hijack(f"{path}/start", body={})
     frames = Demultiplexer()
-    said = b""
+    stderr_tail = b""
     limit_s = parse_duration_ns(limit) / 1e9
     timer = threading.Timer(limit_s, raw.stream.abort)
-    end = time.monotonic() + limit_s
+    deadline = time.monotonic() + limit_s
     timer.start()
     try:
-        latest = end + _LATE_S
+        start_deadline = deadline + _LATE_START_GRACE_S
         while (
             not (exec_state := inspect()).Pid
             and exec_state.ExitCode is None
-            and time.monotonic() < latest
+            and time.monotonic() < start_deadline
         ):
             time.sleep(0.01)  # the engine responds before the process exists
-        if tick := exec_state.Pid and read_start_tick(exec_state.Pid):
-            write_record(work / _NOTE, [exec_state.Pid, tick])
+        if start_tick := exec_state.Pid and read_start_tick(exec_state.Pid):
+            write_record(work_dir / _PID_FILE, [exec_state.Pid, start_tick])
         chunk = raw.early or raw.stream.recv(1 << 16)
         while chunk:
             for stream, payload in frames.feed(chunk):
                 if stream == Stream.STDOUT:
                     yield payload
                 else:
-                    said = (said + payload)[-400:]
+                    stderr_tail = (stderr_tail + payload)[-400:]
             chunk = raw.stream.recv(1 << 16)
-        if time.monotonic() >= end:
+        if time.monotonic() >= deadline:
             raise DumpFailed(f"the dump didn't finish within {limit} (--max-dump)")
         if (status := inspect().ExitCode) != 0:
-            words = " ".join(said.decode(errors="replace").split())
+            detail = " ".join(stderr_tail.decode(errors="replace").split())
             if status == _SIGPIPE_STATUS:
-                words = f"{_SIGPIPE_ADVICE}. {words}".strip()
-            raise DumpFailed(f"the dump exited with status {status}: {words}")
+                detail = f"{_SIGPIPE_HINT}. {detail}".strip()
+            raise DumpFailed(f"the dump exited with status {status}: {detail}")
     finally:
         timer.cancel()
         raw.stream.close()
-        end_dump(work)
+        kill_dump(work_dir)
 
 
-def end_dump(work: Path) -> None:
+def kill_dump(work_dir: Path) -> None:
     """Kill the recorded dump if it is still running, and delete the record.
 
     Children are killed before their parents: as PID 1, PostgreSQL treats a killed orphan as a
     crash.
     """
-    pid, tick = read_record(work / _NOTE, list[int]) or (0, 0)
-    for left in range(_ROUNDS, -1, -1):
-        if not pid or read_start_tick(pid) != tick:
+    pid, start_tick = read_record(work_dir / _PID_FILE, list[int]) or (0, 0)
+    for rounds_left in range(_KILL_ROUNDS, -1, -1):
+        if not pid or read_start_tick(pid) != start_tick:
             break
-        for leaf in _list_leaves(pid) if left else [pid]:
+        for leaf in _list_leaf_processes(pid) if rounds_left else [pid]:
             with suppress(ProcessLookupError):
                 os.kill(leaf, signal.SIGKILL)
         time.sleep(0.05)
-    (work / _NOTE).unlink(missing_ok=True)
+    (work_dir / _PID_FILE).unlink(missing_ok=True)
 
 
-def _list_leaves(pid: int) -> list[int]:
+def _list_leaf_processes(pid: int) -> list[int]:
     """Return the process's descendants that have no children; the process itself if it has none."""
     children = []
     with suppress(FileNotFoundError, ProcessLookupError):
         for path in Path(f"/proc/{pid}/task").glob("*/children"):
             children += path.read_text().split()
-    return [leaf for child in children for leaf in _list_leaves(int(child))] or [pid]
+    return [leaf for child in children for leaf in _list_leaf_processes(int(child))] or [pid]

@@ -13,9 +13,9 @@ from sampan.backup.model import (
     select_outermost,
 )
 from sampan.backup.output import send
-from sampan.backup.parents import note_parents
-from sampan.backup.scanning import Note, rescan
-from sampan.backup.server import list_swarm_gaps, plan_engine_files
+from sampan.backup.parents import record_parents
+from sampan.backup.scanning import EntryCallback, rescan
+from sampan.backup.server import list_swarm_omissions, plan_engine_files
 from sampan.client.api import Client
 from sampan.engine.backups.project_files import list_site_files
 from sampan.engine.backups.sources import (
@@ -30,16 +30,16 @@ from sampan.engine.backups.sources import (
 from sampan.engine.containers.kinds import TASK, choose_kind, name_service
 from sampan.linux.mountinfo import find_mount
 
-MOST_UNASKED_BYTES = 10 * 10**9
+MAX_IMPLICIT_SOURCE_BYTES = 10 * 10**9
 
 
 def measure_source(
-    source: DataSource, *, is_whole: bool = False, note: Note | None = None
+    source: DataSource, *, full_scan: bool = False, on_entry: EntryCallback | None = None
 ) -> SavedTree:
     """Scan a source and return it as a tree with its size.
 
     Sets `source.lack` if the source is so large that it needs an explicit --include or --exclude.
-    The scan stops at that limit unless `is_whole` is set.
+    The scan stops at that limit unless `full_scan` is set.
     """
     tree = SavedTree(
         path=source.path,
@@ -50,15 +50,15 @@ def measure_source(
         patterns=source.patterns,
         disk="" if source.volume else find_mount(Path(source.path)).point,
     )
-    most_bytes = 0 if source.volume or source.is_expected else MOST_UNASKED_BYTES
-    rescan(tree, most_bytes=0 if is_whole else most_bytes, note=note)
-    if 0 < most_bytes < tree.size_bytes:
+    max_bytes = 0 if source.volume or source.is_expected else MAX_IMPLICIT_SOURCE_BYTES
+    rescan(tree, max_bytes=0 if full_scan else max_bytes, on_entry=on_entry)
+    if 0 < max_bytes < tree.size_bytes:
         source.lack = "it has more than 10 GB, and needs an explicit --include or --exclude"
     return tree
 
 
 def plan_index(
-    engine: EngineData, sources: list[DataSource], note: Note | None = None
+    engine: EngineData, sources: list[DataSource], on_entry: EntryCallback | None = None
 ) -> BackupIndex:
     """Scan the sources and return an index with a backup's trees and groups, but no snapshots.
 
@@ -69,19 +69,19 @@ def plan_index(
     trees = []
     for source in sources:
         index.aliases |= dict.fromkeys(source.names, source.path)
-        tree = None if source.left_out or source.lack else measure_source(source, note=note)
+        tree = None if source.left_out or source.lack else measure_source(source, on_entry=on_entry)
         if tree and not source.lack:
             trees.append(tree)
             for name in (name for name in source.names if not is_within(name, [engine.data_root])):
-                note_parents(index.parents, name)
+                record_parents(index.parents, name)
     index.groups = [SavedGroup(name="", trees=select_outermost(trees))]
-    index.groups = _join_groups(index, engine)
+    index.groups = _merge_groups(index, engine)
     index.swarm_services = _list_swarm_services(index.trees, engine)
-    if own := plan_engine_files(engine, note):
-        index.groups.append(SavedGroup(name="the engine", trees=own))
-    folder = engine.server.domains_folder
+    if engine_trees := plan_engine_files(engine, on_entry):
+        index.groups.append(SavedGroup(name="the engine", trees=engine_trees))
+    directory = engine.server.domains_folder
     index.server = SavedServer(
-        guards=engine.server.guards, domains_folder=folder, site_files=list_site_files(folder)
+        guards=engine.server.guards, domains_folder=directory, site_files=list_site_files(directory)
     )
     return index
 
@@ -96,21 +96,23 @@ def _list_swarm_services(trees: list[SavedTree], engine: EngineData) -> list[str
     return sorted(services)
 
 
-def warn_of_gaps(
+def warn_about_omissions(
     client: Client, engine: EngineData, sources: list[DataSource], trees: list[SavedTree]
 ) -> None:
     """Warn about omissions that may surprise the user but don't make the backup incomplete."""
-    gaps = explain_idle_dumps(engine) + list_swarm_gaps(client, trees)
+    warnings = explain_idle_dumps(engine) + list_swarm_omissions(client, trees)
     for source in sources:
         if source.left_out == ELSEWHERE:
-            gaps.append(f"{source.path} isn't on this machine, so only its containers are saved")
-        gaps += [
+            warnings.append(
+                f"{source.path} isn't on this machine, so only its containers are saved"
+            )
+        warnings += [
             f"a label can't exclude the pattern {pattern}: move it to --exclude"
             for pattern in sorted(source.idle_patterns)
             if not source.left_out
         ]
-    for gap in gaps:
-        send(warning=f"Warning: {gap}")
+    for warning in warnings:
+        send(warning=f"Warning: {warning}")
 
 
 def _rank_name(name: str) -> tuple[bool, bool, str]:
@@ -118,18 +120,18 @@ def _rank_name(name: str) -> tuple[bool, bool, str]:
     return not name.startswith("project "), not name.startswith("container "), name
 
 
-def _join_groups(index: BackupIndex, engine: EngineData) -> list[SavedGroup]:
+def _merge_groups(index: BackupIndex, engine: EngineData) -> list[SavedGroup]:
     """Group each tree with the projects or containers that write to it, or with one reader."""
-    joined: dict[str, str] = {}  # union-find: group name -> the group it was merged into
+    merged_into: dict[str, str] = {}  # union-find: group name -> the group it was merged into
 
     def find(name: str) -> str:
-        while name in joined:
-            name = joined[name]
+        while name in merged_into:
+            name = merged_into[name]
         return name
 
-    def join(*names: str) -> None:
-        kept, *others = sorted(set(map(find, names)), key=_rank_name)
-        joined.update(dict.fromkeys(others, kept))
+    def union(*names: str) -> None:
+        root, *others = sorted(set(map(find, names)), key=_rank_name)
+        merged_into.update(dict.fromkeys(others, root))
 
     owners = {}
     trees = index.trees
@@ -140,13 +142,13 @@ def _join_groups(index: BackupIndex, engine: EngineData) -> list[SavedGroup]:
         writer = replace(user, written=list_mounted(engine, [user], is_written=True))
         for tree in trees:
             if writer.writes_to(tree.path):
-                join(owners[user.name], tree.title)
+                union(owners[user.name], tree.title)
     projects = {volume.Name: (volume.Labels or {}).get(PROJECT) for volume in engine.volumes}
     for tree in index.trees:
         if project := projects.get(tree.volume):
-            join(f"project {project}", tree.title)
+            union(f"project {project}", tree.title)
         elif tree.users and find(tree.title) == tree.title:
-            join(owners[tree.users[0]], tree.title)
+            union(owners[tree.users[0]], tree.title)
     groups: dict[str, SavedGroup] = {}
     for tree in index.trees:
         name = find(tree.title)

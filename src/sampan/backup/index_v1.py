@@ -3,7 +3,7 @@
 from msgspec.structs import replace
 
 from sampan.backup.model import BackupIndex
-from sampan.backup.session import BackupSession, FoundImage
+from sampan.backup.session import BackupSession, InspectedImage
 from sampan.engine.definitions import inspected
 from sampan.engine.definitions.model import ContainerDefinition, EngineDefinitions
 from sampan.lib.labels import BACKUP_DUMP
@@ -30,15 +30,17 @@ def convert_objects(session: BackupSession, index: BackupIndex, *, containers: b
     names = {network.Id: network.Name for network in networks} | {
         container.Id: container.Name[1:] for _, container in containers_by_group
     }
-    defined = []
+    definitions = []
     for group, details in containers_by_group:
         if "com.docker.job.run-id" not in (details.Config.Labels or {}):
-            with session.attempt(f"container {names[details.Id]}"):
+            with session.record_errors(f"container {names[details.Id]}"):
                 session.ensure_image(index, details.Image)
-                image = (session.find_image(details.Image) or FoundImage(Id="")).Config
+                image = (session.find_image(details.Image) or InspectedImage(Id="")).Config
                 container = inspected.define_container(details, image, names, index.default_runtime)
-                defined.append(
-                    _keep_dump(container, details) if container.Name in index.dumps else container
+                definitions.append(
+                    _preserve_dump_label(container, details)
+                    if container.Name in index.dumps
+                    else container
                 )
                 group.members.append(names[details.Id])
                 for tree in group.trees:
@@ -46,11 +48,11 @@ def convert_objects(session: BackupSession, index: BackupIndex, *, containers: b
     index.definitions = EngineDefinitions(
         Volumes=list(map(inspected.define_volume, volumes)),
         Networks=list(map(inspected.define_network, networks)),
-        Containers=defined,
+        Containers=definitions,
     )
 
 
-def _keep_dump(
+def _preserve_dump_label(
     container: ContainerDefinition, details: inspected.InspectedContainer
 ) -> ContainerDefinition:
     """Return the definition with its dump label, even if the image has the same label."""

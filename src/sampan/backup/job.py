@@ -25,8 +25,8 @@ from sampan.backup.index_v1 import convert_objects
 from sampan.backup.model import BackupIndex
 from sampan.backup.output import StepCounter, send
 from sampan.backup.restic import Restic
-from sampan.backup.restore_test.copies import clean
-from sampan.backup.restore_test.testing import RestoreTrial
+from sampan.backup.restore_test.copies import clean_up_job
+from sampan.backup.restore_test.testing import RestoreTest
 from sampan.backup.restoring.engine import (
     EngineRestorer,
     check_no_unfinished,
@@ -38,8 +38,8 @@ from sampan.backup.restoring.progress import RestoreProgress
 from sampan.backup.retention import select_backups
 from sampan.backup.saving.plan import list_plan
 from sampan.backup.saving.writer import BackupWriter
-from sampan.backup.session import BackupSession, explain, locate_data
-from sampan.backup.settings import check_places, merge_settings
+from sampan.backup.session import BackupSession, fetch_engine_data, format_error
+from sampan.backup.settings import check_paths, merge_settings
 from sampan.backup.targets import find_container
 from sampan.client.api import Client
 from sampan.client.transport import EngineAddress
@@ -49,7 +49,7 @@ from sampan.engine.backups.restore_record import read_restores
 from sampan.errors import InvalidArgument, NotFound, SampanError, Unavailable
 from sampan.lib.go.gotime import parse_ns
 
-_NEW_KEY = (
+_NEW_KEY_MESSAGE = (
     "The key of your backups is\n\n    {}\n\nIt isn't shown again. "
     "Keep it outside this machine: without it nothing can be restored."
 )
@@ -58,12 +58,12 @@ _NEW_KEY = (
 class BackupJob:
     """One job: a backup, a restore, a restore test or a listing."""
 
-    def __init__(self, folder: Path, client: Client, request: model.BackupRequest) -> None:
-        self._folder = folder
+    def __init__(self, directory: Path, client: Client, request: model.BackupRequest) -> None:
+        self._directory = directory
         self._client = client
         self._request = request
-        self._work = folder.resolve() / "work"
-        self._file = folder / "settings.json"
+        self._work_dir = directory.resolve() / "work"
+        self._settings_file = directory / "settings.json"
         self._outcome = JobOutcome()
         self._problems: dict[str, str] = {}
 
@@ -78,16 +78,16 @@ class BackupJob:
             if kind in model.BESIDE_OTHERS:
                 getattr(self, f"_{kind}")()
             else:
-                clean(self._client, self._work)
-                self._work.mkdir(parents=True)
+                clean_up_job(self._client, self._work_dir)
+                self._work_dir.mkdir(parents=True)
                 try:
                     getattr(self, f"_{kind}")()
                 finally:
-                    clean(self._client, self._work)
+                    clean_up_job(self._client, self._work_dir)
         except InvalidArgument as error:
             return JobOutcome(error=error.message, hint=error.hint, is_refusal=True)
         except (SampanError, OSError) as error:
-            failures, hint = [explain(error)], getattr(error, "hint", "")
+            failures, hint = [format_error(error)], getattr(error, "hint", "")
         failures += [f"{subject}: {reason}" for subject, reason in self._problems.items()]
         if self._outcome.unsaved:
             hint = "to exclude data intentionally, use `sampan backup --exclude PATH_OR_VOLUME`"
@@ -95,12 +95,14 @@ class BackupJob:
 
     def _read_settings(self) -> BackupSettings:
         """Return the stored settings merged with the request's. Raises InvalidArgument."""
-        return merge_settings(read_record(self._file, BackupSettings), self._request.settings)
+        return merge_settings(
+            read_record(self._settings_file, BackupSettings), self._request.settings
+        )
 
     def _list_included(self) -> list[str]:
         return msgspec.convert(self._request.settings, BackupSettings).include
 
-    def _open(self, settings: BackupSettings | None = None) -> BackupSession:
+    def _open_session(self, settings: BackupSettings | None = None) -> BackupSession:
         """Create a session. Raises InvalidArgument if the repository or key isn't set."""
         settings = settings or self._read_settings()
         if not settings.repository:
@@ -109,19 +111,21 @@ class BackupJob:
         if not settings.key:
             raise InvalidArgument("the repository's key is missing", hint="pass it with --key-file")
         host = f"sampan-{self._client.get('/info')['ID'][:8]}"
-        restic = Restic(settings, self._folder / "cache", host)
+        restic = Restic(settings, self._directory / "cache", host)
         steps = StepCounter(shows_bytes=self._request.progress)
-        return BackupSession(self._client, restic, settings, self._work, steps, self._problems)
+        return BackupSession(self._client, restic, settings, self._work_dir, steps, self._problems)
 
-    def _open_backup(self, *, is_announced: bool = False) -> tuple[BackupSession, BackupIndex]:
+    def _open_backup(self, *, announce: bool = False) -> tuple[BackupSession, BackupIndex]:
         """Select the requested backup, record its ID in the outcome, and read its index."""
-        session = self._open()
+        session = self._open_session()
         backup = session.choose_backup(self._request.backup, self._request.until_s)
         self._outcome = JobOutcome(backup=backup.short_id)
-        if is_announced:
+        if announce:
             # Include the time zone, because the client's may differ.
-            made = time.strftime("%Y-%m-%d %H:%M %Z", time.localtime(parse_ns(backup.time) / 1e9))
-            send(text=f"Restoring from backup {backup.short_id} of {made}")
+            created = time.strftime(
+                "%Y-%m-%d %H:%M %Z", time.localtime(parse_ns(backup.time) / 1e9)
+            )
+            send(text=f"Restoring from backup {backup.short_id} of {created}")
         index = session.read_index(backup)
         return session, index
 
@@ -135,36 +139,42 @@ class BackupJob:
         names it.
         """
         settings = self._read_settings()
-        new_key = self._folder / "new-key"
-        given = self._request.settings
-        check_places(settings, given, locate_data(self._client))
+        new_key_file = self._directory / "new-key"
+        overrides = self._request.settings
+        check_paths(settings, overrides, fetch_engine_data(self._client))
         if is_new := bool(settings.repository) and not settings.key:
-            settings = replace(settings, key=read_record(new_key, str) or secrets.token_urlsafe(32))
-            write_record(new_key, settings.key)  # on disk before a repository depends on it
-        session = self._open(settings)
+            settings = replace(
+                settings, key=read_record(new_key_file, str) or secrets.token_urlsafe(32)
+            )
+            write_record(new_key_file, settings.key)  # on disk before a repository depends on it
+        session = self._open_session(settings)
         restic = session.restic  # a stored repository isn't created: its disk may not be mounted
-        reach = restic.open_or_create if "repository" in given else restic.list_snapshots
+        connect = restic.open_or_create if "repository" in overrides else restic.list_snapshots
         with ThreadPoolExecutor(1) as pool:  # the files are scanned meanwhile
-            snapshots = pool.submit(reach)
-            if is_new or given.keys() & {"repository", "key"}:
+            snapshots = pool.submit(connect)
+            if is_new or overrides.keys() & {"repository", "key"}:
                 snapshots.result()  # these settings are stored only if they work
             if is_new:
-                send(text=_NEW_KEY.format(settings.key))
-            write_record(self._file, settings)
-            new_key.unlink(missing_ok=True)
+                send(text=_NEW_KEY_MESSAGE.format(settings.key))
+            write_record(self._settings_file, settings)
+            new_key_file.unlink(missing_ok=True)
             writer = BackupWriter(session, snapshots, self._list_included())
         self._outcome = writer.save()
 
     def _plan(self) -> None:
         """Send what a backup would save, for `--dry-run`."""
         settings = self._read_settings()
-        engine = locate_data(self._client)
-        check_places(settings, self._request.settings, engine)
-        send(listing=list_plan(self._client, engine, settings, self._folder, self._list_included()))
+        engine = fetch_engine_data(self._client)
+        check_paths(settings, self._request.settings, engine)
+        send(
+            listing=list_plan(
+                self._client, engine, settings, self._directory, self._list_included()
+            )
+        )
 
     def _recall(self) -> None:
         """Set the outcome to this engine's last saved data and last complete backup."""
-        session = self._open()
+        session = self._open_session()
         backups = select_backups(session.restic.list_snapshots())
         backups = [backup for backup in backups if backup.hostname == session.restic.host]
         if not backups:
@@ -183,9 +193,9 @@ class BackupJob:
         A resumed restore uses the same backup. A whole-engine restore also stores the backup's
         settings if this engine has none.
         """
-        if planned := read_restores(self._folder)[-1].backup:  # `latest` may have changed since
+        if planned := read_restores(self._directory)[-1].backup:  # `latest` may have changed since
             self._request = replace(self._request, backup=planned)
-        session, index = self._open_backup(is_announced=True)
+        session, index = self._open_backup(announce=True)
         progress = RestoreProgress(session, self._outcome.backup)
         request = self._request
         convert_objects(session, index, containers=not request.target)
@@ -198,38 +208,38 @@ class BackupJob:
             return
         if request.project:
             select_project(index, request.project)
-        elif index.settings and not self._file.exists():
-            write_record(self._file, index.settings)  # a later `--to` reuses them
+        elif index.settings and not self._settings_file.exists():
+            write_record(self._settings_file, index.settings)  # a later `--to` reuses them
         if not (request.backup or request.until_s):
             check_no_unfinished(session, index, self._outcome.backup, request.project)
         EngineRestorer(session, index, request, progress).restore()
-        if read_record(self._file, BackupSettings).repository:
+        if read_record(self._settings_file, BackupSettings).repository:
             return
         if request.project:  # the source engine may still be using its repository
             command = "sampan backup --to REPOSITORY"
             send(text=f"This engine makes no backups yet. Give it its own repository: `{command}`")
         else:
-            place = session.settings.repository
-            place = shlex.quote(place) if place.startswith("/") else "REPOSITORY"
-            command = f"sampan backup --to {place} --key-file FILE"
+            repository = session.settings.repository
+            repository = shlex.quote(repository) if repository.startswith("/") else "REPOSITORY"
+            command = f"sampan backup --to {repository} --key-file FILE"
             send(text=f"This engine makes no backups yet. To resume them, run `{command}`")
 
     def _test(self) -> None:
         """Run a restore test of the requested backup, and record the results in the outcome."""
         session, index = self._open_backup()
         convert_objects(session, index, containers=True)
-        trial = RestoreTrial(session, index)
-        trial.run()
+        test = RestoreTest(session, index)
+        test.run()
         self._outcome = replace(
             self._outcome,
-            untested=trial.untested,
-            unverified=trial.unverified,
-            verified_services=sorted(trial.verified_services),
+            untested=test.untested,
+            unverified=test.unverified,
+            verified_services=sorted(test.verified_services),
         )
         if not self._problems:
-            rest = f"; {len(trial.unverified)} not verified" if trial.unverified else ""
-            rest += f"; not tested: {', '.join(trial.untested)}" if trial.untested else ""
-            send(text=f"Backup {self._outcome.backup} passed the test{rest}")
+            suffix = f"; {len(test.unverified)} not verified" if test.unverified else ""
+            suffix += f"; not tested: {', '.join(test.untested)}" if test.untested else ""
+            send(text=f"Backup {self._outcome.backup} passed the test{suffix}")
 
     def _dump(self) -> None:
         """Stream a saved database dump to the client. Raises NotFound."""
@@ -247,9 +257,9 @@ class BackupJob:
 
     def _list(self) -> None:
         """Send the list of backups. Raises Unavailable if the repository can't be read."""
-        state = read_record(self._folder / "state.json", model.BackupState)
+        state = read_record(self._directory / "state.json", model.BackupState)
         try:
-            backups = select_backups(self._open().restic.list_snapshots())
+            backups = select_backups(self._open_session().restic.list_snapshots())
         except Unavailable as error:  # the user may want to know why the last backup failed
             error.hint = error.hint or (
                 state.failure and f"the last backup failed: {state.failure}"
@@ -270,19 +280,19 @@ class BackupJob:
             listing.send_content(index)
 
 
-def _end_with_daemon() -> None:
+def _exit_with_daemon() -> None:
     """Wait for EOF on stdin, then kill this process group."""
     os.read(0, 1)
     os.killpg(0, signal.SIGKILL)
 
 
-def main(kind: str, folder: str, socket: str) -> None:
+def main(kind: str, directory: str, socket: str) -> None:
     """Read the request from stdin, run the job, and send its outcome."""
     request = msgspec.json.decode(sys.stdin.buffer.readline(), type=model.BackupRequest)
-    threading.Thread(target=_end_with_daemon, daemon=True).start()
+    threading.Thread(target=_exit_with_daemon, daemon=True).start()
     client = Client(EngineAddress(f"unix://{socket}"))
     try:
-        send(outcome=BackupJob(Path(folder), client, request).run(kind))
+        send(outcome=BackupJob(Path(directory), client, request).run(kind))
     except BrokenPipeError:  # the daemon has exited; the next daemon reports this job
         os.killpg(0, signal.SIGKILL)
 

@@ -8,20 +8,22 @@ from msgspec.structs import replace
 
 from sampan.backup.attributes import read_attributes, write_attributes
 from sampan.backup.model import CHANGED_FILES, CHANGED_NAMES, SavedChanges, SavedTree
-from sampan.backup.restic import Restic, ResticFile, Watch
+from sampan.backup.restic import AbortCheck, Restic, ResticFile
 from sampan.store.removal import remove_tree
 
-FolderNames = dict[str, set[str]]  # by path suffix; subdirectory names end in "/"
+DirectoryListings = dict[str, set[str]]  # by path suffix; subdirectory names end in "/"
 
 
-def restore_trees(restic: Restic, trees: list[SavedTree], target: Path, watch: Watch) -> None:
+def restore_trees(
+    restic: Restic, trees: list[SavedTree], target: Path, check_abort: AbortCheck
+) -> None:
     """Restore trees of the same `snapshot`, each at its full path below the new `target`.
 
     If they have a second snapshot, it is restored to the sibling directory `TARGET-changes` and
     merged into `target`. The caller must remove that directory.
     """
     first, _, second = trees[0].snapshot.partition("+")
-    restic.restore(first, [tree.stored for tree in trees], target, watch)
+    restic.restore(first, [tree.stored for tree in trees], target, check_abort)
     if not second:
         return
     paths = []
@@ -30,44 +32,44 @@ def restore_trees(restic: Restic, trees: list[SavedTree], target: Path, watch: W
         assert tree.changes is not None
         paths += [_locate_changed(tree.changes, tree), f"{tree.changes.stored}/{CHANGED_NAMES}"]
         roots[tree.changes.root] = tree.changes.stored
-    beside = target.with_name(f"{target.name}-changes")
-    restic.restore(second, paths, beside, watch)
+    changes_dir = target.with_name(f"{target.name}-changes")
+    restic.restore(second, paths, changes_dir, check_abort)
     for root, stored in roots.items():
-        names = _parse_names(Path(f"{beside}{stored}", CHANGED_NAMES).read_bytes())
-        _remove_deleted(Path(f"{target}{root}"), names)
-        _move_changed(Path(f"{beside}{stored}", CHANGED_FILES), Path(f"{target}{root}"))
+        listings = _parse_listings(Path(f"{changes_dir}{stored}", CHANGED_NAMES).read_bytes())
+        _remove_deleted(Path(f"{target}{root}"), listings)
+        _move_changed(Path(f"{changes_dir}{stored}", CHANGED_FILES), Path(f"{target}{root}"))
 
 
 def _locate_changed(changes: SavedChanges, tree: SavedTree) -> str:
     return f"{changes.stored}/{CHANGED_FILES}{tree.stored.removeprefix(changes.root)}"
 
 
-def _parse_names(content: bytes) -> FolderNames:
-    return {end: set(names) for end, names in json.loads(content).items()}
+def _parse_listings(content: bytes) -> DirectoryListings:
+    return {suffix: set(listings) for suffix, listings in json.loads(content).items()}
 
 
-def _is_folder(path: Path) -> bool:
+def _is_directory(path: Path) -> bool:
     return not path.is_symlink() and path.is_dir()
 
 
 def _remove(path: Path) -> None:
-    if _is_folder(path):
+    if _is_directory(path):
         remove_tree(path)
     else:
         path.unlink(missing_ok=True)
 
 
-def _remove_deleted(root: Path, names: FolderNames) -> None:
+def _remove_deleted(root: Path, listings: DirectoryListings) -> None:
     """Remove the entries that had been deleted or had changed type by the time of the pause.
 
     Parents are processed before their children, so no stale symlink is followed.
     """
-    if not _is_folder(root):
+    if not _is_directory(root):
         return
-    for end in sorted(names):
-        folder = Path(f"{root}{end}")
-        for entry in list(folder.iterdir()) if folder.is_dir() else ():
-            if entry.name + ("/" if _is_folder(entry) else "") not in names[end]:
+    for suffix in sorted(listings):
+        directory = Path(f"{root}{suffix}")
+        for entry in list(directory.iterdir()) if directory.is_dir() else ():
+            if entry.name + ("/" if _is_directory(entry) else "") not in listings[suffix]:
                 _remove(entry)
 
 
@@ -77,17 +79,17 @@ def _move_changed(changed: Path, root: Path) -> None:
         return
     root.parent.mkdir(0o700, parents=True, exist_ok=True)
     pending = [(changed, root)]
-    folders = []
+    directories = []
     while pending:
         new, old = pending.pop()
-        if _is_folder(new) and _is_folder(old):
-            folders.append((old, new.stat(), read_attributes(new)))
+        if _is_directory(new) and _is_directory(old):
+            directories.append((old, new.stat(), read_attributes(new)))
             pending += [(entry, old / entry.name) for entry in new.iterdir()]
         else:
             _remove(old)
             new.rename(old)
-    for folder, facts, attributes in reversed(folders):
-        write_attributes(folder, facts, attributes)
+    for directory, file_stat, attributes in reversed(directories):
+        write_attributes(directory, file_stat, attributes)
 
 
 def list_files(restic: Restic, tree: SavedTree, *, is_recursive: bool = False) -> list[ResticFile]:
@@ -101,21 +103,29 @@ def list_files(restic: Restic, tree: SavedTree, *, is_recursive: bool = False) -
         files[file.path.removeprefix(tree.stored)] = file
     if changes := tree.changes:
         content = b"".join(restic.read_file(second, f"{changes.stored[1:]}/{CHANGED_NAMES}"))
-        names = _parse_names(content)
-        files = {end: file for end, file in files.items() if _has_stayed(file, changes, names)}
+        listings = _parse_listings(content)
+        files = {
+            suffix: file
+            for suffix, file in files.items()
+            if _existed_at_pause(file, changes, listings)
+        }
         stored = _locate_changed(changes, tree)
         for file in restic.list_files(second, stored, is_recursive=is_recursive):
             files[file.path.removeprefix(stored)] = file
-    return [replace(file, path=end) for end, file in sorted(files.items())]
+    return [replace(file, path=suffix) for suffix, file in sorted(files.items())]
 
 
-def _has_stayed(file: ResticFile, changes: SavedChanges, names: FolderNames) -> bool:
+def _existed_at_pause(file: ResticFile, changes: SavedChanges, listings: DirectoryListings) -> bool:
     """Return whether an entry of the first pass still existed at the time of the pause."""
-    end = file.path.removeprefix(changes.root)
-    mark = "/" if file.type == "dir" else ""
-    while end:
-        end, _, name = end.rpartition("/")
-        if end in names and name + mark not in names[end] and "\ufffd" not in name:
+    suffix = file.path.removeprefix(changes.root)
+    dir_marker = "/" if file.type == "dir" else ""
+    while suffix:
+        suffix, _, name = suffix.rpartition("/")
+        if (
+            suffix in listings
+            and name + dir_marker not in listings[suffix]
+            and "\ufffd" not in name
+        ):
             return False
-        mark = "/"
+        dir_marker = "/"
     return True

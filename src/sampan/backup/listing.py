@@ -9,7 +9,7 @@ from sampan.engine.backups.model import BackupState
 from sampan.engine.backups.sources import PROJECT
 from sampan.errors import NotFound
 
-_ROWS = 1000  # in one message
+_ROWS_PER_MESSAGE = 1000  # in one message
 
 
 def send_backups(backups: list[ResticSnapshot], state: BackupState) -> None:
@@ -19,9 +19,9 @@ def send_backups(backups: list[ResticSnapshot], state: BackupState) -> None:
             "ID": backup.short_id,
             "Created": backup.time,
             "Engine": backup.hostname,
-            "Volumes": int(backup.facts["volumes"]),
-            "Containers": int(backup.facts["containers"]),
-            "Size": int(backup.facts["size"]),
+            "Volumes": int(backup.tag_values["volumes"]),
+            "Containers": int(backup.tag_values["containers"]),
+            "Size": int(backup.tag_values["size"]),
             "Problems": backup.problem_count,
             "Test": state.tests.get(backup.short_id, ""),
         }
@@ -41,8 +41,10 @@ def send_content(index: BackupIndex) -> None:
         for part in (tree, *tree.inner):
             name = part.volume or part.path
             size_bytes = part.size_bytes if index.version > 1 else None
-            used = sorted({projects.get(user, "") for user in part.users} - {""})
-            rows.append({"Name": name, "Size": size_bytes, "Users": part.users, "Projects": used})
+            project_names = sorted({projects.get(user, "") for user in part.users} - {""})
+            rows.append(
+                {"Name": name, "Size": size_bytes, "Users": part.users, "Projects": project_names}
+            )
     rows += [
         {"Name": f"--dump {name}", "Size": index.dump_sizes.get(name), "Users": [name]}
         for name in index.dumps
@@ -65,5 +67,5 @@ def send_files(restic: Restic, index: BackupIndex, target: str, *, is_recursive:
         for file in files
         if file.path or file.type != "dir"
     ]
-    for start in range(0, len(rows) or 1, _ROWS):
-        send(listing=rows[start : start + _ROWS])
+    for start in range(0, len(rows) or 1, _ROWS_PER_MESSAGE):
+        send(listing=rows[start : start + _ROWS_PER_MESSAGE])

@@ -76,14 +76,14 @@ class SavedTree(Struct, kw_only=True, omit_defaults=True, eq=False):
 
     def list_excluded(self, root: object) -> list[str]:
         """Return the excluded paths for a copy of the tree at `root`."""
-        return [f"{root}{end}" for end in self.excluded]
+        return [f"{root}{suffix}" for suffix in self.excluded]
 
-    def get_exclusions(self, root: object, more: Iterable[str] = ()) -> TreeExclusions:
+    def get_exclusions(self, root: object, extra_paths: Iterable[str] = ()) -> TreeExclusions:
         """Return the exclusions for a copy of the tree at `root`, plus `extra_paths`."""
-        paths = frozenset([*self.list_excluded(root), *more])
+        paths = frozenset([*self.list_excluded(root), *extra_paths])
         return TreeExclusions(str(root), paths, self.patterns)
 
-    def holds(self, path: str) -> bool:
+    def contains(self, path: str) -> bool:
         """Return whether the path is inside this tree and not excluded."""
         is_inside = f"{path}/".startswith(f"{self.path}/")
         if not is_inside or is_within(path, self.list_excluded(self.path)):
@@ -92,8 +92,8 @@ class SavedTree(Struct, kw_only=True, omit_defaults=True, eq=False):
 
     def narrow(self, part: "SavedTree") -> "SavedTree":
         """Point `part` at this tree's snapshot so that it can be restored alone; return `part`."""
-        end = part.path.removeprefix(self.path)
-        part.stored = self.stored + end
+        suffix = part.path.removeprefix(self.path)
+        part.stored = self.stored + suffix
         part.snapshot = self.snapshot
         part.changes = self.changes
         part.flaw = self.flaw
@@ -167,7 +167,7 @@ class BackupIndex(Struct, kw_only=True):
 
     def find_tree(self, source: str) -> SavedTree | None:
         """Return the tree that contains a mount's source, or None if it wasn't saved."""
-        return next((tree for tree in self.trees if tree.holds(self.resolve(source))), None)
+        return next((tree for tree in self.trees if tree.contains(self.resolve(source))), None)
 
 
 class _IndexHeader(Struct):
@@ -203,8 +203,10 @@ def select_outermost(trees: list[SavedTree]) -> list[SavedTree]:
     """Return copies of the top-level trees, each with its nested trees as `inner`."""
     outer: list[SavedTree] = []
     for tree in sorted(trees, key=lambda tree: tree.path):
-        if above := next((outer_tree for outer_tree in outer if outer_tree.holds(tree.path)), None):
-            above.inner.append(tree)
+        if parent := next(
+            (outer_tree for outer_tree in outer if outer_tree.contains(tree.path)), None
+        ):
+            parent.inner.append(tree)
         else:
             outer.append(replace(tree, inner=[]))
     return outer

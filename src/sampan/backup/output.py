@@ -9,8 +9,8 @@ import msgspec
 
 from sampan.lib.units import human_size
 
-_PROGRESS_S = 1.0
-_writing = threading.Lock()  # restic's notices come from a thread
+_PROGRESS_INTERVAL_S = 1.0
+_stdout_lock = threading.Lock()  # restic's notices come from a thread
 
 
 def send(**message: object) -> None:
@@ -19,7 +19,7 @@ def send(**message: object) -> None:
     The key is `text`, `warning`, `progress`, `data` or `listing` for the client, `log` for the
     daemon, or `outcome`.
     """
-    with _writing:
+    with _stdout_lock:
         sys.stdout.buffer.write(msgspec.json.encode(message) + b"\n")
         sys.stdout.buffer.flush()
 
@@ -28,26 +28,26 @@ class StepCounter:
     """Reports the current step out of `total` and, if `shows_bytes`, its progress."""
 
     def __init__(self, *, shows_bytes: bool) -> None:
-        self.total = self._done = 0
+        self.total = self._current_step = 0
         self._shows_bytes = shows_bytes
-        self._shown_s = 0.0
+        self._last_report_s = 0.0
 
     def begin(self, text: str) -> None:
         """Advance to the next step and send `[STEP/TOTAL] text` to the client."""
-        self._done, self._shown_s = self._done + 1, time.monotonic()
-        send(text=f"[{self._done}/{max(self.total, self._done)}] {text}")
+        self._current_step, self._last_report_s = self._current_step + 1, time.monotonic()
+        send(text=f"[{self._current_step}/{max(self.total, self._current_step)}] {text}")
 
-    def show(self, done_bytes: int, total_bytes: int = 0) -> None:
+    def report_progress(self, done_bytes: int, total_bytes: int = 0) -> None:
         """Report progress if enabled, at most once a second."""
-        if self._shows_bytes and time.monotonic() > self._shown_s + _PROGRESS_S:
-            self._shown_s = time.monotonic()
-            rest = f" of {human_size(max(total_bytes, done_bytes))}" if total_bytes else ""
-            send(progress=human_size(done_bytes) + rest)
+        if self._shows_bytes and time.monotonic() > self._last_report_s + _PROGRESS_INTERVAL_S:
+            self._last_report_s = time.monotonic()
+            suffix = f" of {human_size(max(total_bytes, done_bytes))}" if total_bytes else ""
+            send(progress=human_size(done_bytes) + suffix)
 
     def count(self, chunks: Iterable[bytes], total_bytes: int = 0) -> Iterator[bytes]:
         """Yield the chunks, and report their cumulative size as progress."""
         done_bytes = 0
         for chunk in chunks:
             done_bytes += len(chunk)
-            self.show(done_bytes, total_bytes)
+            self.report_progress(done_bytes, total_bytes)
             yield chunk

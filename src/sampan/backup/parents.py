@@ -16,10 +16,10 @@ from sampan.engine.backups.sources import is_within
 from sampan.errors import Conflict
 from sampan.linux.beneath import follow_links, open_beneath
 
-_FOLDER = os.O_PATH | os.O_DIRECTORY | os.O_NOFOLLOW
+_DIRECTORY_FLAGS = os.O_PATH | os.O_DIRECTORY | os.O_NOFOLLOW
 
 
-class LinkRefused(Conflict):
+class UnsafeSymlink(Conflict):
     """A restore target's path contains a symlink that a container may have created."""
 
     def __init__(self, link: Path) -> None:
@@ -30,36 +30,36 @@ class LinkRefused(Conflict):
 
 
 @contextmanager
-def hold_folder(path: Path, *, below: Path = Path("/")) -> Iterator[Path]:
+def pin_directory(path: Path, *, below: Path = Path("/")) -> Iterator[Path]:
     """Open a directory and yield a /proc/self/fd path that is unaffected by renames.
 
     Raises NotADirectoryError if a component after `below` is a symlink.
     """
-    held = os.open(below, os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)
+    fd = os.open(below, os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
         for name in path.relative_to(below).parts:
-            inner = open_beneath(held, name, _FOLDER)
-            os.close(held)
-            held = inner
-        yield Path(f"/proc/self/fd/{held}")
+            child_fd = open_beneath(fd, name, _DIRECTORY_FLAGS)
+            os.close(fd)
+            fd = child_fd
+        yield Path(f"/proc/self/fd/{fd}")
     finally:
-        os.close(held)
+        os.close(fd)
 
 
-def resolve_saved(name: str) -> Path:
-    """Resolve a saved path on this host. Raises LinkRefused."""
+def resolve_saved_path(name: str) -> Path:
+    """Resolve a saved path on this host. Raises UnsafeSymlink."""
 
     def read_link(parts: list[str]) -> str | None:
         path = Path("/", *parts)
-        link = _find_link(path)
+        link = _read_symlink(path)
         if link and len(parts) > 1:
-            raise LinkRefused(path)
+            raise UnsafeSymlink(path)
         return link
 
     return Path("/", *follow_links(name, read_link))
 
 
-def resolve_typed(name: str, writable: Collection[str]) -> Path:
+def resolve_user_path(name: str, writable: Collection[str]) -> Path:
     """Resolve a path that a user has typed.
 
     Raises Conflict for a symlink in a `writable` directory.
@@ -67,7 +67,7 @@ def resolve_typed(name: str, writable: Collection[str]) -> Path:
 
     def read_link(parts: list[str]) -> str | None:
         path = Path("/", *parts)
-        link = _find_link(path)
+        link = _read_symlink(path)
         if link and is_within(str(path.parent), writable):
             hint = "to use the symlink's target, specify that path"
             raise Conflict(
@@ -78,17 +78,17 @@ def resolve_typed(name: str, writable: Collection[str]) -> Path:
     return Path("/", *follow_links(name, read_link))
 
 
-def _find_link(path: Path) -> str | None:
+def _read_symlink(path: Path) -> str | None:
     return str(path.readlink()) if path.is_symlink() else None
 
 
-def note_parents(parents: dict[str, SavedParent], name: str, root: Path = Path("/")) -> None:
+def record_parents(parents: dict[str, SavedParent], name: str, root: Path = Path("/")) -> None:
     """Record in `parents` the existing directories and symlinks along a path below `root`."""
 
-    def note(parts: list[str]) -> str | None:
+    def record(parts: list[str]) -> str | None:
         path = root.joinpath(*parts)
         file_stat = path.lstat()
-        link = _find_link(path)
+        link = _read_symlink(path)
         if link or stat.S_ISDIR(file_stat.st_mode):
             saved = SavedParent(file_stat.st_uid, file_stat.st_gid, file_stat.st_mode, link or "")
             parents["/".join(["", *parts])] = saved
@@ -98,39 +98,42 @@ def note_parents(parents: dict[str, SavedParent], name: str, root: Path = Path("
         return link
 
     with suppress(FileNotFoundError):
-        follow_links(name, note)
+        follow_links(name, record)
 
 
-def make_parents(parents: dict[str, SavedParent], name: str, *, any_other: bool = True) -> None:
+def create_parents(
+    parents: dict[str, SavedParent], name: str, *, create_unrecorded: bool = True
+) -> None:
     """Recreate a path's missing directories and symlinks from `parents`.
 
-    With `any_other`, unrecorded directories are created too, with mode 0755. Raises LinkRefused.
+    With `create_unrecorded`, unrecorded directories are created too, with mode 0755. Raises
+    UnsafeSymlink.
     """
 
-    def make(parts: list[str]) -> str | None:
+    def create(parts: list[str]) -> str | None:
         path = Path("/", *parts)
         saved = parents.get(str(path), SavedParent(os.geteuid(), os.getegid(), 0o755))
-        if not os.path.lexists(path) and (any_other or str(path) in parents):
-            with hold_folder(path.parent) as folder:
-                _make_entry(folder / path.name, saved)
-        link = _find_link(path)
+        if not os.path.lexists(path) and (create_unrecorded or str(path) in parents):
+            with pin_directory(path.parent) as directory:
+                _create_entry(directory / path.name, saved)
+        link = _read_symlink(path)
         if link and link != saved.link and len(parts) > 1:
-            raise LinkRefused(path)
+            raise UnsafeSymlink(path)
         return link
 
-    follow_links(name, make)
+    follow_links(name, create)
 
 
-def _make_entry(path: Path, saved: SavedParent) -> None:
+def _create_entry(path: Path, saved: SavedParent) -> None:
     """Create a symlink or directory with its saved attributes, in a pinned directory."""
     if saved.link:
         path.symlink_to(saved.link)
         os.chown(path, saved.uid, saved.gid, follow_symlinks=False)
         return
     path.mkdir(0o700)
-    with hold_folder(path, below=path.parent) as made:
-        os.chown(made, saved.uid, saved.gid)
+    with pin_directory(path, below=path.parent) as pinned:
+        os.chown(pinned, saved.uid, saved.gid)
         for key, value in saved.attributes.items():
             with suppress(OSError):  # like restic, ignore rejected attributes
-                os.setxattr(made, key, value)
-        made.chmod(stat.S_IMODE(saved.mode))
+                os.setxattr(pinned, key, value)
+        pinned.chmod(stat.S_IMODE(saved.mode))

@@ -15,10 +15,16 @@ from pathlib import Path
 from sampan.backup.attributes import read_attributes, write_attributes
 from sampan.backup.model import SavedTree
 from sampan.backup.output import send
-from sampan.backup.parents import hold_folder
+from sampan.backup.parents import pin_directory
 from sampan.backup.scanning import scan_tree
-from sampan.backup.session import BackupSession, explain
-from sampan.backup.staging import STAGE, NoRoomForFiles, check_room, find_top, note_stage
+from sampan.backup.session import BackupSession, format_error
+from sampan.backup.staging import (
+    STAGE_PREFIX,
+    InsufficientDiskSpace,
+    check_free_space,
+    find_top_directory,
+    register_stage,
+)
 from sampan.engine.backups.patterns import is_matched
 from sampan.engine.backups.sources import is_within
 from sampan.errors import Conflict
@@ -29,114 +35,130 @@ from sampan.store.trees.tree_copy import TreeCopy
 from sampan.volumes.folders import remove_folder
 from sampan.volumes.snapshots import REPLACED, name_replaced
 
-UNFINISHED = f"{STAGE}unfinished"  # exists in a mount point while its entries are moved
-_KEPT = ".sampan-"  # followed by `replaced-TIME`
+# Exists in a mount point while its entries are moved.
+UNFINISHED_MARKER = f"{STAGE_PREFIX}unfinished"
+_REPLACED_DIR_PREFIX = ".sampan-"  # followed by `replaced-TIME`
 
 
-def list_own_entries(folder: Path) -> list[str]:
+def list_internal_entries(directory: Path) -> list[str]:
     """Return the paths in a directory that belong to the file system or to a restore."""
-    own = [folder / "lost+found", *folder.glob(f"{STAGE}*"), *folder.glob(f"{_KEPT}{REPLACED}*")]
-    return list(map(str, own))
+    entries = [
+        directory / "lost+found",
+        *directory.glob(f"{STAGE_PREFIX}*"),
+        *directory.glob(f"{_REPLACED_DIR_PREFIX}{REPLACED}*"),
+    ]
+    return list(map(str, entries))
 
 
-def is_empty(folder: Path) -> bool:
-    return not folder.is_symlink() and folder.is_dir() and not any(folder.iterdir())
+def is_empty_directory(directory: Path) -> bool:
+    return not directory.is_symlink() and directory.is_dir() and not any(directory.iterdir())
 
 
-def refuse_overwriting(what: str) -> Conflict:
-    return Conflict(f"{what} exists", hint="overwrite it with --replace, or use --as NAME")
+def make_overwrite_error(name: str) -> Conflict:
+    return Conflict(f"{name} exists", hint="overwrite it with --replace, or use --as NAME")
 
 
-def put_tree(work: Path, source: Path, target: Path, *, replace: bool) -> Path | None:
+def install_tree(work_dir: Path, source: Path, target: Path, *, replace: bool) -> Path | None:
     """Move `source` to `target`; return where the replaced content is kept, if any.
 
     The target's parent must exist. Raises Conflict if the target exists and `replace` is false, or
     if a mount prevents the replacement.
     """
     mounts = [] if target.is_symlink() else list_mounts_below(target)
-    is_disk = mounts == [str(target)] and target.is_dir() and source.is_dir()
-    if mounts and not is_disk:
+    is_mount_point = mounts == [str(target)] and target.is_dir() and source.is_dir()
+    if mounts and not is_mount_point:
         raise Conflict(f"{target} can't be replaced: {mounts[-1]} is mounted")
-    if is_disk and not replace:
-        raise refuse_overwriting(str(target))
+    if is_mount_point and not replace:
+        raise make_overwrite_error(str(target))
     with ExitStack() as stack:
-        place = target if is_disk else target.parent
-        folder = stack.enter_context(hold_folder(place))
-        source = _bring_near(stack, work, source, place, folder)
-        if is_disk:
-            return _fill_disk(source, target, folder)
-        entry = folder / target.name
-        if not os.path.lexists(entry) or (replace and source.is_dir() and is_empty(entry)):
+        destination = target if is_mount_point else target.parent
+        pinned = stack.enter_context(pin_directory(destination))
+        source = _stage_on_target_disk(stack, work_dir, source, destination, pinned)
+        if is_mount_point:
+            return _replace_mount_content(source, target, pinned)
+        entry = pinned / target.name
+        if not os.path.lexists(entry) or (
+            replace and source.is_dir() and is_empty_directory(entry)
+        ):
             source.rename(entry)
             return None
         if not replace:
-            raise refuse_overwriting(str(target))
-        kept = _make_keep(work, target) / target.name
-        with hold_folder(kept.parent) as keep:
+            raise make_overwrite_error(str(target))
+        replaced = _create_replaced_dir(work_dir, target) / target.name
+        with pin_directory(replaced.parent) as replaced_dir:
             # Move first and then swap, so that the replaced content is never in a staging
             # directory, which cleanup deletes.
-            source.rename(keep / kept.name)
-            libc.exchange(libc.AT_FDCWD, keep / kept.name, libc.AT_FDCWD, entry)
-        return kept
+            source.rename(replaced_dir / replaced.name)
+            libc.exchange(libc.AT_FDCWD, replaced_dir / replaced.name, libc.AT_FDCWD, entry)
+        return replaced
 
 
-def _bring_near(stack: ExitStack, work: Path, source: Path, place: Path, held: Path) -> Path:
+def _stage_on_target_disk(
+    stack: ExitStack, work_dir: Path, source: Path, destination: Path, pinned: Path
+) -> Path:
     """Return a path to the source from which it can be renamed into `destination`.
 
     `pinned` is the pinned `destination`. A source that was staged on another disk is copied, into a
     directory that `stack` removes.
     """
-    if not source.is_relative_to(work) or find_top(work, place / "entry") is None:
+    if (
+        not source.is_relative_to(work_dir)
+        or find_top_directory(work_dir, destination / "entry") is None
+    ):
         return source
-    wrapper = Path(tempfile.mkdtemp(dir=work))
+    wrapper = Path(tempfile.mkdtemp(dir=work_dir))
     source.rename(wrapper / source.name)
-    near = held / note_stage(work, place, "copy")
-    near.mkdir(0o700)
-    stack.callback(remove_folder, near)
-    copy = stack.enter_context(hold_folder(near, below=held))
+    stage = pinned / register_stage(work_dir, destination, "copy")
+    stage.mkdir(0o700)
+    stack.callback(remove_folder, stage)
+    copy = stack.enter_context(pin_directory(stage, below=pinned))
     TreeCopy(wrapper, copy, lambda _: None).run()
     sync_folder(copy)
     return copy / source.name
 
 
-def _make_keep(work: Path, target: Path) -> Path:
+def _create_replaced_dir(work_dir: Path, target: Path) -> Path:
     """Create a directory for the target's current content, on the same file system."""
-    top = find_top(work, target)
-    keep = top / f"{_KEPT}{name_replaced()}" if top else _name_own_keep(work)
-    keep.mkdir(0o700)
-    return keep
+    top = find_top_directory(work_dir, target)
+    replaced_dir = (
+        top / f"{_REPLACED_DIR_PREFIX}{name_replaced()}"
+        if top
+        else _prepare_replaced_path(work_dir)
+    )
+    replaced_dir.mkdir(0o700)
+    return replaced_dir
 
 
-def _name_own_keep(work: Path) -> Path:
+def _prepare_replaced_path(work_dir: Path) -> Path:
     """Return a new path in the engine's `backup/replaced`; create only that parent directory."""
-    keeps = work.with_name("replaced")
-    keeps.mkdir(0o700, exist_ok=True)
-    return keeps / name_replaced().removeprefix(REPLACED)
+    parent = work_dir.with_name("replaced")
+    parent.mkdir(0o700, exist_ok=True)
+    return parent / name_replaced().removeprefix(REPLACED)
 
 
-def _fill_disk(source: Path, target: Path, held: Path) -> Path | None:
+def _replace_mount_content(source: Path, target: Path, pinned: Path) -> Path | None:
     """Replace a mount point's entries and attributes, since it can't be renamed.
 
     Returns where the previous entries are kept, or None if there were none.
     """
-    own = list_own_entries(held)
-    facts = source.stat()
-    present = [entry for entry in held.iterdir() if str(entry) not in own]
-    keep = f"{_KEPT}{name_replaced()}"
-    os.close(os.open(held / UNFINISHED, os.O_CREAT | os.O_NOFOLLOW | os.O_NONBLOCK, 0o600))
-    if present:
-        (held / keep).mkdir(0o700)
-        (held / keep / target.name).mkdir(0o700)
-        with hold_folder(held / keep / target.name, below=held) as kept:
-            for entry in present:
-                entry.rename(kept / entry.name)
+    internal = list_internal_entries(pinned)
+    source_stat = source.stat()
+    old_entries = [entry for entry in pinned.iterdir() if str(entry) not in internal]
+    replaced_name = f"{_REPLACED_DIR_PREFIX}{name_replaced()}"
+    os.close(os.open(pinned / UNFINISHED_MARKER, os.O_CREAT | os.O_NOFOLLOW | os.O_NONBLOCK, 0o600))
+    if old_entries:
+        (pinned / replaced_name).mkdir(0o700)
+        (pinned / replaced_name / target.name).mkdir(0o700)
+        with pin_directory(pinned / replaced_name / target.name, below=pinned) as replaced:
+            for entry in old_entries:
+                entry.rename(replaced / entry.name)
     for entry in source.iterdir():
-        if str(held / entry.name) not in own:
-            entry.rename(held / entry.name)
-    (held / UNFINISHED).unlink()
-    os.chown(held, facts.st_uid, facts.st_gid)
-    shutil.copystat(source, held)
-    return target / keep / target.name if present else None
+        if str(pinned / entry.name) not in internal:
+            entry.rename(pinned / entry.name)
+    (pinned / UNFINISHED_MARKER).unlink()
+    os.chown(pinned, source_stat.st_uid, source_stat.st_gid)
+    shutil.copystat(source, pinned)
+    return target / replaced_name / target.name if old_entries else None
 
 
 def shorten_to_missing(root: Path, parts: Sequence[str]) -> Sequence[str]:
@@ -147,34 +169,38 @@ def shorten_to_missing(root: Path, parts: Sequence[str]) -> Sequence[str]:
     return parts
 
 
-def move_back(tree: SavedTree, kept: Path, target: Path, end: str = "") -> None:
+def preserve_excluded(tree: SavedTree, replaced: Path, target: Path, suffix: str = "") -> None:
     """Move excluded files from the `replaced` content into `target`, unless they exist there.
 
     `suffix` is the path of both directories within the tree.
     """
-    left_out = [path.removeprefix(end) for path in tree.excluded if is_within(path, [end])]
-    if tree.patterns and not kept.is_symlink():
-        for folder, subfolders, files in os.walk(kept):
-            above = folder.removeprefix(str(kept))
-            names = subfolders + files
-            matched = {name for name in names if is_matched(f"{end}{above}/{name}", tree.patterns)}
-            left_out += [f"{above}/{name}" for name in matched]
-            subfolders[:] = set(subfolders) - matched
-    for path in filter(None, left_out):
+    excluded = [path.removeprefix(suffix) for path in tree.excluded if is_within(path, [suffix])]
+    if tree.patterns and not replaced.is_symlink():
+        for directory, subdirectories, files in os.walk(replaced):
+            relative_dir = directory.removeprefix(str(replaced))
+            names = subdirectories + files
+            matched = {
+                name
+                for name in names
+                if is_matched(f"{suffix}{relative_dir}/{name}", tree.patterns)
+            }
+            excluded += [f"{relative_dir}/{name}" for name in matched]
+            subdirectories[:] = set(subdirectories) - matched
+    for path in filter(None, excluded):
         with suppress(FileNotFoundError, NotADirectoryError):
-            _move_entry(kept, target, path.split("/")[1:])
+            _move_entry(replaced, target, path.split("/")[1:])
 
 
-def _move_entry(kept: Path, target: Path, parts: Sequence[str]) -> None:
+def _move_entry(replaced: Path, target: Path, parts: Sequence[str]) -> None:
     """Move an entry to the same path in `target`, recreating missing parent directories."""
-    kept.joinpath(*parts).lstat()
+    replaced.joinpath(*parts).lstat()
     for depth, name in enumerate(parts):
         with (
-            hold_folder(kept.joinpath(*parts[:depth])) as old_folder,
-            hold_folder(target.joinpath(*parts[:depth])) as new_folder,
+            pin_directory(replaced.joinpath(*parts[:depth])) as old_directory,
+            pin_directory(target.joinpath(*parts[:depth])) as new_directory,
         ):
-            old = old_folder / name
-            new = new_folder / name
+            old = old_directory / name
+            new = new_directory / name
             if os.path.lexists(new):
                 continue
             if depth == len(parts) - 1:
@@ -184,28 +210,30 @@ def _move_entry(kept: Path, target: Path, parts: Sequence[str]) -> None:
                 write_attributes(new, old.lstat(), read_attributes(old))
 
 
-def hide_kept(session: BackupSession, kept: Path, mounted: Collection[str]) -> Path:
+def hide_replaced(session: BackupSession, replaced: Path, mounted: Collection[str]) -> Path:
     """Move replaced content that containers can see to the data root; return its location.
 
     If the copy fails or doesn't fit, warns and leaves the content where it is.
     """
-    keep = kept.parent
-    if not keep.name.startswith(_KEPT) or not is_within(str(keep), mounted):
-        return kept
-    own = _name_own_keep(session.work)
+    replaced_dir = replaced.parent
+    if not replaced_dir.name.startswith(_REPLACED_DIR_PREFIX) or not is_within(
+        str(replaced_dir), mounted
+    ):
+        return replaced
+    private_dir = _prepare_replaced_path(session.work)
     try:
-        check_room(session, own.parent, scan_tree(str(keep)).disk_bytes)
-        own.mkdir(0o700)
-        with hold_folder(keep) as held:
-            TreeCopy(held, own, lambda _: None).run()
-        sync_folder(own)
-    except (NoRoomForFiles, OSError) as error:
-        remove_folder(own)
+        check_free_space(session, private_dir.parent, scan_tree(str(replaced_dir)).disk_bytes)
+        private_dir.mkdir(0o700)
+        with pin_directory(replaced_dir) as pinned:
+            TreeCopy(pinned, private_dir, lambda _: None).run()
+        sync_folder(private_dir)
+    except (InsufficientDiskSpace, OSError) as error:
+        remove_folder(private_dir)
         send(
-            warning=f"Warning: {keep} is visible to containers, because it can't be moved: "
-            f"{explain(error)}"
+            warning=f"Warning: {replaced_dir} is visible to containers, because it can't be moved: "
+            f"{format_error(error)}"
         )
-        return kept
-    with suppress(FileNotFoundError), hold_folder(keep.parent) as top:
-        remove_folder(top / keep.name)
-    return own / kept.name
+        return replaced
+    with suppress(FileNotFoundError), pin_directory(replaced_dir.parent) as top:
+        remove_folder(top / replaced_dir.name)
+    return private_dir / replaced.name

@@ -13,13 +13,13 @@ from sampan.errors import InvalidArgument
 
 KEEP_ALL = "all"  # for repositories that are append-only
 # Length of the timestamp prefix.
-_PERIODS = {"hourly": 13, "daily": 10, "weekly": 0, "monthly": 7, "yearly": 4}
+_PERIOD_PREFIX_LENGTHS = {"hourly": 13, "daily": 10, "weekly": 0, "monthly": 7, "yearly": 4}
 
 
 def parse_keep(text: str) -> dict[str, int]:
     """Return the counts of a rule like `daily=7,weekly=4`. Raises InvalidArgument."""
     rules = ["".join(rule.lower().split()).partition("=")[::2] for rule in text.split(",")]
-    names = ("last", *_PERIODS)
+    names = ("last", *_PERIOD_PREFIX_LENGTHS)
     if not all(name in names and count.isdecimal() and int(count) for name, count in rules):
         hint = f"specify counts for {', '.join(names)}, such as daily=7,weekly=4; or all"
         raise InvalidArgument(f'invalid retention rule "{text}"', hint=hint)
@@ -28,10 +28,12 @@ def parse_keep(text: str) -> dict[str, int]:
 
 def select_backups(snapshots: Sequence[ResticSnapshot]) -> list[ResticSnapshot]:
     """Return the backups, oldest first; one engine's backups are ordered by serial number."""
-    backups = [snapshot for snapshot in snapshots if snapshot.facts.get("sampan") == "index"]
-    made = sorted(backups, key=lambda backup: int(backup.facts.get("serial", 0)))
+    backups = [snapshot for snapshot in snapshots if snapshot.tag_values.get("sampan") == "index"]
+    by_serial = sorted(backups, key=lambda backup: int(backup.tag_values.get("serial", 0)))
     hosts = {backup.hostname for backup in backups}
-    by_host = {host: iter([backup for backup in made if backup.hostname == host]) for host in hosts}
+    by_host = {
+        host: iter([backup for backup in by_serial if backup.hostname == host]) for host in hosts
+    }
     return [next(by_host[backup.hostname]) for backup in backups]
 
 
@@ -41,7 +43,7 @@ def list_parts(backups: Sequence[ResticSnapshot]) -> set[str]:
 
 
 def list_expired(
-    own: Sequence[ResticSnapshot], keep: str, restoring: Collection[str] = ()
+    snapshots: Sequence[ResticSnapshot], keep: str, restoring: Collection[str] = ()
 ) -> list[ResticSnapshot]:
     """Return the expired backups, and the snapshots that no retained backup needs.
 
@@ -49,39 +51,40 @@ def list_expired(
     everything that it has, so a persistent failure neither expires the last good copy nor uses
     unbounded space. The backups of unfinished restores (short IDs in `restoring`) never expire.
     """
-    backups = select_backups(own)[::-1]
-    chosen = {backup.id for backup in backups if backup.short_id in restoring}
+    backups = select_backups(snapshots)[::-1]
+    selected_ids = {backup.id for backup in backups if backup.short_id in restoring}
     for period, count in parse_keep(keep).items():
-        slots: dict[object, list[ResticSnapshot]] = {}
+        buckets: dict[object, list[ResticSnapshot]] = {}
         for backup in backups:
-            slots.setdefault(_name_slot(backup, period), []).append(backup)
-        fullest = [
-            min(slot, key=lambda backup: len(_list_lacks(backup))) for slot in slots.values()
+            buckets.setdefault(_get_bucket_key(backup, period), []).append(backup)
+        most_complete = [
+            min(bucket, key=lambda backup: len(_list_missing(backup)))
+            for bucket in buckets.values()
         ]
-        chosen |= {backup.id for backup in fullest[:count]}
-    kept: list[ResticSnapshot] = []
+        selected_ids |= {backup.id for backup in most_complete[:count]}
+    retained: list[ResticSnapshot] = []
     for backup in backups:
-        if backup.id in chosen or not any(
-            _list_lacks(newer) <= _list_lacks(backup) for newer in kept
+        if backup.id in selected_ids or not any(
+            _list_missing(newer) <= _list_missing(backup) for newer in retained
         ):
-            kept.append(backup)
-    needed = list_parts(kept) | {backup.short_id for backup in kept}
-    if any(backup.lost_parts for backup in kept):
+            retained.append(backup)
+    needed = list_parts(retained) | {backup.short_id for backup in retained}
+    if any(backup.lost_parts for backup in retained):
         # `restic rewrite` records only the previous id, so any renamed snapshot may be a lost part.
-        renamed = {snapshot.short_id for snapshot in own if snapshot.original}
+        renamed = {snapshot.short_id for snapshot in snapshots if snapshot.original}
         needed |= renamed - {backup.short_id for backup in backups}
-    return [snapshot for snapshot in own if snapshot.short_id not in needed]
+    return [snapshot for snapshot in snapshots if snapshot.short_id not in needed]
 
 
-def _name_slot(backup: ResticSnapshot, period: str) -> object:
+def _get_bucket_key(backup: ResticSnapshot, period: str) -> object:
     if period == "weekly":
         return date.fromisoformat(backup.time[:10]).isocalendar()[:2]
-    return backup.id if period == "last" else backup.time[: _PERIODS[period]]
+    return backup.id if period == "last" else backup.time[: _PERIOD_PREFIX_LENGTHS[period]]
 
 
-def _list_lacks(backup: ResticSnapshot) -> set[str]:
+def _list_missing(backup: ResticSnapshot) -> set[str]:
     """Return identifiers for everything that is missing from a backup."""
     # The first release didn't record what was missing.
-    unknown = "" if backup.facts["problems"] == "0" else backup.id
-    lacks = set(backup.facts.get("lacks", unknown).split("+")) - {""}
+    unknown = "" if backup.tag_values["problems"] == "0" else backup.id
+    lacks = set(backup.tag_values.get("lacks", unknown).split("+")) - {""}
     return lacks | backup.lost_parts | backup.changed_parts

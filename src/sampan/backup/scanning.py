@@ -8,12 +8,13 @@ from collections.abc import Callable, Container, Iterator
 from msgspec import Struct
 
 from sampan.backup.model import SavedTree
-from sampan.backup.restic import Watch
+from sampan.backup.restic import AbortCheck
 
-GONE = (errno.ENOENT, errno.ENOTDIR, errno.ELOOP)  # an entry was removed or replaced meanwhile
+# An entry was removed or replaced meanwhile.
+GONE_ERRNOS = (errno.ENOENT, errno.ENOTDIR, errno.ELOOP)
 _PLACEHOLDERS = frozenset({".gitkeep", ".gitignore", ".keep"})
 
-Note = Callable[[str, os.stat_result], None]  # called for each entry, parents first
+EntryCallback = Callable[[str, os.stat_result], None]  # called for each entry, parents first
 
 
 class TreeScan(Struct):
@@ -40,9 +41,9 @@ class TreeScan(Struct):
         tree.has_data = self.has_data
 
 
-def sign_entry(facts: os.stat_result) -> int:
+def compute_signature(file_stat: os.stat_result) -> int:
     """Return a signature that changes whenever a file or a directory's listing changes."""
-    return hash((facts.st_dev, facts.st_ino, facts.st_ctime_ns, facts.st_size))
+    return hash((file_stat.st_dev, file_stat.st_ino, file_stat.st_ctime_ns, file_stat.st_size))
 
 
 def explain_unread(path: str, root: str, reason: str) -> str:
@@ -53,65 +54,72 @@ def explain_unread(path: str, root: str, reason: str) -> str:
 def scan_tree(
     root: str,
     excluded: Container[str] = (),
-    watch: Watch = lambda: None,
-    most_bytes: int = 0,
-    note: Note | None = None,
+    check_abort: AbortCheck = lambda: None,
+    max_bytes: int = 0,
+    on_entry: EntryCallback | None = None,
 ) -> TreeScan:
     """Scan a tree without the `excluded` paths; stop once it exceeds `max_bytes`, if given.
 
     Read errors are reported in the result, not raised.
     """
     scan = TreeScan()
-    linked = set()
+    seen_inodes = set()
     errors: list[OSError] = []
-    sign = 0
-    for path, facts in _walk(root, excluded, errors, watch):
-        if note:
-            note(path, facts)
-        sign += hash((path, sign_entry(facts)))
-        is_file = stat.S_ISREG(facts.st_mode)
-        is_folder = stat.S_ISDIR(facts.st_mode)
-        scan.entries += is_file or is_folder
-        scan.has_data = scan.has_data or not (is_folder or path.rpartition("/")[2] in _PLACEHOLDERS)
-        if is_file and facts.st_nlink > 1:
-            if (facts.st_dev, facts.st_ino) in linked:
+    signature = 0
+    for path, file_stat in _walk(root, excluded, errors, check_abort):
+        if on_entry:
+            on_entry(path, file_stat)
+        signature += hash((path, compute_signature(file_stat)))
+        is_file = stat.S_ISREG(file_stat.st_mode)
+        is_directory = stat.S_ISDIR(file_stat.st_mode)
+        scan.entries += is_file or is_directory
+        scan.has_data = scan.has_data or not (
+            is_directory or path.rpartition("/")[2] in _PLACEHOLDERS
+        )
+        if is_file and file_stat.st_nlink > 1:
+            if (file_stat.st_dev, file_stat.st_ino) in seen_inodes:
                 continue
-            linked.add((facts.st_dev, facts.st_ino))
-        scan.size_bytes += facts.st_size if is_file else 0
-        scan.disk_bytes += facts.st_blocks * 512
-        if 0 < most_bytes < scan.size_bytes:
+            seen_inodes.add((file_stat.st_dev, file_stat.st_ino))
+        scan.size_bytes += file_stat.st_size if is_file else 0
+        scan.disk_bytes += file_stat.st_blocks * 512
+        if 0 < max_bytes < scan.size_bytes:
             break
     scan.has_data &= bool(scan.size_bytes) or not os.path.isfile(root)  # noqa: PTH113 - never raises
-    scan.sign = None if errors else sign % 2**63
-    if error := next((error for error in errors if error.errno not in GONE), None):
+    scan.sign = None if errors else signature % 2**63
+    if error := next((error for error in errors if error.errno not in GONE_ERRNOS), None):
         scan.has_data = True
         scan.failure = explain_unread(error.filename or root, root, str(error.strerror).lower())
     return scan
 
 
 def rescan(
-    tree: SavedTree, watch: Watch = lambda: None, most_bytes: int = 0, note: Note | None = None
+    tree: SavedTree,
+    check_abort: AbortCheck = lambda: None,
+    max_bytes: int = 0,
+    on_entry: EntryCallback | None = None,
 ) -> bool:
     """Update a tree's counts and signature, and return whether it may have changed."""
     before = tree.sign
-    scan = scan_tree(tree.stored, tree.get_exclusions(tree.stored), watch, most_bytes, note)
+    scan = scan_tree(
+        tree.stored, tree.get_exclusions(tree.stored), check_abort, max_bytes, on_entry
+    )
     scan.copy_to(tree)
     return scan.sign is None or scan.sign != before
 
 
 def _walk(
-    root: str, excluded: Container[str], errors: list[OSError], watch: Watch
+    root: str, excluded: Container[str], errors: list[OSError], check_abort: AbortCheck
 ) -> Iterator[tuple[str, os.stat_result]]:
     """Yield each entry and its lstat, parents first; append failures to `errors`."""
     pending = [root]
     while pending:
         path = pending.pop()
         try:
-            facts = os.lstat(path)
-            yield path, facts
-            if stat.S_ISDIR(facts.st_mode):
-                watch()
-                below = (f"{path}/{name}" for name in os.listdir(path))  # noqa: PTH208 - quicker
-                pending += [entry for entry in below if entry not in excluded]
+            file_stat = os.lstat(path)
+            yield path, file_stat
+            if stat.S_ISDIR(file_stat.st_mode):
+                check_abort()
+                children = (f"{path}/{name}" for name in os.listdir(path))  # noqa: PTH208 - quicker
+                pending += [entry for entry in children if entry not in excluded]
         except OSError as error:
             errors.append(error)

@@ -12,7 +12,7 @@ from pathlib import Path
 
 from sampan.backup.model import BackupIndex, SavedTree
 from sampan.backup.output import send
-from sampan.backup.scanning import Note, rescan
+from sampan.backup.scanning import EntryCallback, rescan
 from sampan.client.api import Client, encode_filters
 from sampan.client.errors import EngineError
 from sampan.engine.backups.model import ENGINE_FILES
@@ -26,7 +26,7 @@ CONFIG_COPY = "backup/daemon.json"
 SWARM_COPY = "backup/swarm/"
 
 
-def plan_engine_files(engine: EngineData, note: Note | None = None) -> list[SavedTree]:
+def plan_engine_files(engine: EngineData, on_entry: EntryCallback | None = None) -> list[SavedTree]:
     """Return the engine's own files that exist, as measured trees."""
     paths = {name: f"{engine.data_root}/{name}" for name in ENGINE_FILES}
     if engine.server.config_file:
@@ -38,7 +38,7 @@ def plan_engine_files(engine: EngineData, note: Note | None = None) -> list[Save
     for name, path in paths.items():
         resolved = os.path.realpath(path)
         trees.append(SavedTree(path=resolved, stored=resolved, engine_file=name))
-        rescan(trees[-1], note=note)
+        rescan(trees[-1], on_entry=on_entry)
     return [tree for tree in trees if tree.entries]
 
 
@@ -61,15 +61,15 @@ def list_task_images(client: Client) -> dict[str, str]:
     return {task["ImageID"]: task["Image"] for task in saved}
 
 
-def take_trees(index: BackupIndex, place: str) -> list[SavedTree]:
+def pop_engine_trees(index: BackupIndex, prefix: str) -> list[SavedTree]:
     """Remove and return the index's engine files whose path starts with `prefix`."""
-    taken = [tree for tree in index.trees if tree.engine_file.startswith(place)]
+    taken = [tree for tree in index.trees if tree.engine_file.startswith(prefix)]
     for group in index.groups:
         group.trees = [tree for tree in group.trees if tree not in taken]
     return taken
 
 
-def list_swarm_gaps(client: Client, trees: list[SavedTree]) -> list[str]:
+def list_swarm_omissions(client: Client, trees: list[SavedTree]) -> list[str]:
     """Return warnings about the swarm data that is missing from a manager's backup."""
     swarm = client.get("/info").get("Swarm") or {}
     has_snapshot = any(tree.engine_file.startswith(SWARM_COPY) for tree in trees)
@@ -78,30 +78,30 @@ def list_swarm_gaps(client: Client, trees: list[SavedTree]) -> list[str]:
         return [f"The swarm's state {outcome}: this manager is locked; run `sampan swarm unlock`"]
     if not swarm.get("ControlAvailable"):
         return []
-    gaps = []
+    warnings = []
     if not has_snapshot:
-        gaps.append("The swarm's state isn't saved: this manager has no snapshot of it yet")
+        warnings.append("The swarm's state isn't saved: this manager has no snapshot of it yet")
     names = "the other nodes"
     with suppress(EngineError):  # the swarm has lost its quorum
         others = [node for node in client.get("/nodes") if node["ID"] != swarm["NodeID"]]
         hosts = [(node.get("Description") or {}).get("Hostname") or node["ID"] for node in others]
         names = ", ".join(sorted(hosts))
     if names:
-        gaps.append(f"The volumes of {names} aren't saved: each node needs its own backup")
-    return gaps
+        warnings.append(f"The volumes of {names} aren't saved: each node needs its own backup")
+    return warnings
 
 
-def check_guards(index: BackupIndex, engine: EngineData) -> None:
+def check_security_settings(index: BackupIndex, engine: EngineData) -> None:
     """Raise Conflict if a security setting of the saved engine is missing or weaker here."""
     saved = index.server.guards
-    present = set(engine.server.guards)
-    if present & {"publish-mode", "iptables"}:  # with either, all ports obey the host's firewall
-        present |= {"iptables", "ip6tables"}
-    lacking = [_render_setting(key, saved[key]) for key in saved if key not in present]
-    if lacking:
+    current = set(engine.server.guards)
+    if current & {"publish-mode", "iptables"}:  # with either, all ports obey the host's firewall
+        current |= {"iptables", "ip6tables"}
+    missing = [_render_setting(key, saved[key]) for key in saved if key not in current]
+    if missing:
         raise Conflict(
             "no data was restored, and nothing was started: the saved engine had "
-            f"{', '.join(lacking)}, and this engine does not have it",
+            f"{', '.join(missing)}, and this engine does not have it",
             hint=f"add that to {engine.server.config_file} and restart the engine, or restore "
             "with --unguarded",
         )
@@ -111,20 +111,20 @@ def check_guards(index: BackupIndex, engine: EngineData) -> None:
 
 def _check_address(saved: str, engine: EngineData) -> None:
     """Raise Conflict if this engine's `ip` is more widely reachable; report any other change."""
-    own = engine.server.guards["ip"]
-    change = f'the saved engine had "ip": "{saved}", and this one has "ip": "{own}"'
-    if _rank_reach(own) > _rank_reach(saved):
+    current = engine.server.guards["ip"]
+    change = f'the saved engine had "ip": "{saved}", and this one has "ip": "{current}"'
+    if _rank_exposure(current) > _rank_exposure(saved):
         raise Conflict(
             f"no data was restored, and nothing was started: {change}, which more machines can "
             "reach",
             hint=f"change that in {engine.server.config_file} and restart the engine, "
             "or restore with --unguarded",
         )
-    if own != saved:
+    if current != saved:
         send(text=f"Ports are published on another address: {change}")
 
 
-def _rank_reach(ip: str) -> int:
+def _rank_exposure(ip: str) -> int:
     """Return 0 for a loopback address, 1 for a private one and 2 for a public one."""
     address = ip_address(ip)
     if address.is_loopback:
@@ -137,29 +137,33 @@ def _render_setting(key: str, value: str) -> str:
     return f'"{key}": {value}' if value in ("true", "false") else f'"{key}": "{value}"'
 
 
-def adopt_site_files(index: BackupIndex, folder: str) -> None:
+def adopt_site_files(index: BackupIndex, directory: str) -> None:
     """Copy restored domain files into this engine's domains directory, unless they exist."""
     for name in index.server.site_files:
         restored = Path(index.server.domains_folder, name)
-        own = Path(folder, name)
-        if restored.is_file() and not os.path.lexists(own):
-            own.parent.mkdir(0o700, parents=True, exist_ok=True)
-            draft = own.with_name(f".{name}.part")
-            shutil.copy2(restored, draft)
-            draft.rename(own)
-            send(text=f"Copied {restored} to {folder}")
+        target = Path(directory, name)
+        if restored.is_file() and not os.path.lexists(target):
+            target.parent.mkdir(0o700, parents=True, exist_ok=True)
+            temp_path = target.with_name(f".{name}.part")
+            shutil.copy2(restored, temp_path)
+            temp_path.rename(target)
+            send(text=f"Copied {restored} to {directory}")
 
 
-def find_missing_site_file(index: BackupIndex, container: ContainerDefinition, folder: str) -> str:
+def find_missing_site_file(
+    index: BackupIndex, container: ContainerDefinition, directory: str
+) -> str:
     """Return a file that the container's site had at backup time and is missing here, or ""."""
     labels = read_labels(container.Request.Labels)
     for name in index.server.site_files:
-        is_guard = name.lower().endswith(".caddy") and is_site_file(name, labels)
-        if is_guard and not any(_is_twin(path, name) for path in Path(folder).glob("*")):
-            return f"{folder}/{name}"
+        is_site_config = name.lower().endswith(".caddy") and is_site_file(name, labels)
+        if is_site_config and not any(
+            _is_file_named(path, name) for path in Path(directory).glob("*")
+        ):
+            return f"{directory}/{name}"
     return ""
 
 
-def _is_twin(path: Path, name: str) -> bool:
+def _is_file_named(path: Path, name: str) -> bool:
     """Return whether the path is a file with this name, ignoring case."""
     return path.name.lower() == name.lower() and path.is_file()

@@ -24,28 +24,28 @@ from sampan.oci.image_config import ImageRunConfig
 from sampan.wire import codec
 from sampan.wire.container_views import StateView
 
-INDEX = "index.json"
+INDEX_FILE = "index.json"
 
 
-class FoundImage(codec.Wire, frozen=True, kw_only=True):
+class InspectedImage(codec.Wire, frozen=True, kw_only=True):
     Id: str
     Size: int = 0
     RepoTags: list[str] = []  # noqa: RUF012 - msgspec copies it
     Config: ImageRunConfig = ImageRunConfig()
 
 
-def explain(error: SampanError | OSError) -> str:
+def format_error(error: SampanError | OSError) -> str:
     if isinstance(error, OSError):
         return SystemFailed(error).message
     return error.detail if isinstance(error, EngineError) else error.message
 
 
-def locate_data(client: Client) -> EngineData:
+def fetch_engine_data(client: Client) -> EngineData:
     return codec.convert(client.get("/backups/data"), EngineData)
 
 
 def _is_empty(backup: ResticSnapshot) -> bool:
-    return backup.facts["volumes"] == "0" and backup.facts["containers"] == "0"
+    return backup.tag_values["volumes"] == "0" and backup.tag_values["containers"] == "0"
 
 
 class BackupSession(Struct, frozen=True):
@@ -59,23 +59,23 @@ class BackupSession(Struct, frozen=True):
     problems: dict[str, str]
 
     @contextmanager
-    def attempt(self, *subjects: str) -> Iterator[None]:
+    def record_errors(self, *subjects: str) -> Iterator[None]:
         """Catch SampanError and OSError in the block, and record it as each subject's problem."""
         try:
             yield
         except (SampanError, OSError) as error:
-            self.problems.update(dict.fromkeys(subjects, explain(error)))
+            self.problems.update(dict.fromkeys(subjects, format_error(error)))
 
     @contextmanager
-    def keeping(self, volumes: Iterable[str]) -> Iterator[None]:
+    def protect_from_prune(self, volumes: Iterable[str]) -> Iterator[None]:
         """Protect volumes from pruning during the block, in which their containers are created."""
-        held = self.client.post_raw("/backups/kept", body=list(volumes))
-        answer = held.chunks()  # keep a reference: dropping it closes the request
-        with closing(held):
-            next(answer)
+        response = self.client.post_raw("/backups/kept", body=list(volumes))
+        chunks = response.chunks()  # keep a reference: dropping it closes the request
+        with closing(response):
+            next(chunks)
             yield
 
-    def choose_backup(self, wanted: str, until_s: int = 0) -> ResticSnapshot:
+    def choose_backup(self, id_prefix: str, until_s: int = 0) -> ResticSnapshot:
         """Return the newest backup that matches `id_prefix` and was made before `until_s`, if set.
 
         Prefers non-empty backups, and among those this engine's. Warns if the backup is incomplete,
@@ -85,26 +85,26 @@ class BackupSession(Struct, frozen=True):
         matches = [
             backup
             for backup in backups
-            if backup.id.startswith(wanted) or backup.short_id.startswith(wanted)
+            if backup.id.startswith(id_prefix) or backup.short_id.startswith(id_prefix)
         ]
         if until_s:
             matches = [backup for backup in matches if parse_ns(backup.time) < until_s * NANOS]
-        if not backups and not wanted:
+        if not backups and not id_prefix:
             raise NotFound("the repository has no backup")
         if not matches:
-            lack = f"no such backup: {wanted}" if wanted else "no backup is that old"
+            message = f"no such backup: {id_prefix}" if id_prefix else "no backup is that old"
             hint = "specify an ID from `sampan backup ls`, a date such as 2026-12-22, or latest"
-            raise NotFound(lack, hint=hint)
-        filled = [backup for backup in matches if not _is_empty(backup)]
-        own = [backup for backup in filled if backup.hostname == self.restic.host]
-        chosen = (own or filled or matches)[-1]
-        for host, other in {backup.hostname: backup.short_id for backup in filled}.items():
-            if host != chosen.hostname:
+            raise NotFound(message, hint=hint)
+        non_empty = [backup for backup in matches if not _is_empty(backup)]
+        local = [backup for backup in non_empty if backup.hostname == self.restic.host]
+        selected = (local or non_empty or matches)[-1]
+        for host, other in {backup.hostname: backup.short_id for backup in non_empty}.items():
+            if host != selected.hostname:
                 send(warning=f"The last backup of another engine, {host}, is --backup {other}")
-        if chosen.problem_count:
-            name = chosen.short_id
+        if selected.problem_count:
+            name = selected.short_id
             send(warning=f"Warning: backup {name} is incomplete; `sampan backup ls` shows others")
-        return chosen
+        return selected
 
     def read_backup_state(self) -> BackupState:
         return read_record(self.work.parent / "state.json", BackupState)
@@ -114,33 +114,33 @@ class BackupSession(Struct, frozen=True):
         return read_restores(self.work.parent)
 
     def read_index(self, backup: ResticSnapshot) -> BackupIndex:
-        text = b"".join(self.restic.read_file(backup.short_id, INDEX))
+        text = b"".join(self.restic.read_file(backup.short_id, INDEX_FILE))
         return decode_index(text, backup.short_id)
 
-    def export(self, containers: Iterable[str] = ()) -> EngineDefinitions:
+    def export_definitions(self, containers: Iterable[str] = ()) -> EngineDefinitions:
         """Return the engine's definitions, or only those of the named containers."""
         exported = self.client.get(
             "/sampan/definitions", [("container", container) for container in containers]
         )
         return codec.convert(exported, EngineDefinitions)
 
-    def create(self, wanted: EngineDefinitions) -> None:
+    def create_objects(self, definitions: EngineDefinitions) -> None:
         """Create the objects that don't exist yet, and forward the engine's warnings.
 
         Raises EngineError.
         """
-        body = codec.encode(wanted)
+        body = codec.encode(definitions)
         headers = {"Content-Type": JSON_TYPE}
-        answer = self.client.call("POST", "/sampan/definitions", headers=headers, body=body)
-        for warning in codec.decode(answer.read(), list[str]):
+        response = self.client.call("POST", "/sampan/definitions", headers=headers, body=body)
+        for warning in codec.decode(response.read(), list[str]):
             send(warning=f"Warning: {warning}")
 
     def read_state(self, container: str) -> StateView:
         return codec.convert(self.client.get(f"/containers/{container}/json")["State"], StateView)
 
-    def find_image(self, name: str) -> FoundImage | None:
+    def find_image(self, name: str) -> InspectedImage | None:
         image_info = self.client.find(f"/images/{quote(name, '/:@')}/json")
-        return codec.convert(image_info, FoundImage) if image_info else None
+        return codec.convert(image_info, InspectedImage) if image_info else None
 
     def ensure_image(self, index: BackupIndex, image: str, *, tagged: bool = False) -> None:
         """Load a missing image from the backup; if `tagged`, apply its tags that are unused.
@@ -150,8 +150,10 @@ class BackupSession(Struct, frozen=True):
         if image in index.images and not self.find_image(image):
             send(text=f"Loading image {(index.tags.get(image) or [image])[0]}")
             archive = self.steps.count(self.restic.read_file(index.images[image], "image.tar"))
-            answer = self.client.call("POST", "/images/load", query=[("quiet", "1")], body=archive)
-            for message in self.client.objects(answer):
+            response = self.client.call(
+                "POST", "/images/load", query=[("quiet", "1")], body=archive
+            )
+            for message in self.client.objects(response):
                 if "error" in message:
                     raise Internal(f"loading image {image}: {message['error']}")
         for name in index.tags.get(image, ()) if tagged else ():

@@ -16,14 +16,17 @@ from sampan.lib.cron import parse_schedule
 from sampan.lib.labels import tidy_span
 
 
-def merge_settings(stored: BackupSettings, given: Mapping[str, object]) -> BackupSettings:
+def merge_settings(stored: BackupSettings, overrides: Mapping[str, object]) -> BackupSettings:
     """Return the stored settings with the `overrides` applied. Raises InvalidArgument.
 
     Paths are added to `include` and `exclude`; adding a path to one removes it from the other.
     """
     try:
-        merged = msgspec.convert(asdict(stored) | dict(given), BackupSettings)
-        spans = {"max_pause": tidy_span(merged.max_pause), "max_dump": tidy_span(merged.max_dump)}
+        merged = msgspec.convert(asdict(stored) | dict(overrides), BackupSettings)
+        durations = {
+            "max_pause": tidy_span(merged.max_pause),
+            "max_dump": tidy_span(merged.max_dump),
+        }
     except ValueError as error:
         raise InvalidArgument(f"invalid backup settings: {error}") from error
     if merged.webhook and not merged.webhook.startswith(("http://", "https://")):
@@ -34,8 +37,8 @@ def merge_settings(stored: BackupSettings, given: Mapping[str, object]) -> Backu
         merged = replace(merged, keep=KEEP_ALL)
     else:
         parse_keep(merged.keep)
-    included = set(merged.include if "include" in given else ())
-    excluded = set(merged.exclude if "exclude" in given else ())
+    included = set(merged.include if "include" in overrides else ())
+    excluded = set(merged.exclude if "exclude" in overrides else ())
     exclude = sorted(set(stored.exclude) - included | excluded)
     for pattern in [name for name in included if is_pattern(name) and not os.path.lexists(name)]:
         if pattern not in stored.exclude:
@@ -48,39 +51,45 @@ def merge_settings(stored: BackupSettings, given: Mapping[str, object]) -> Backu
             raise InvalidArgument(
                 f"{path} can't be saved", hint="include the directories that contain data"
             )
-        if above := [
+        if excluded_parents := [
             excluded_path for excluded_path in exclude if is_within(path, [excluded_path])
         ]:
-            raise InvalidArgument(f"{path} can't be included: {above[0]} is excluded")
+            raise InvalidArgument(f"{path} can't be included: {excluded_parents[0]} is excluded")
     include = sorted(path for path in set(stored.include) - excluded | included if path[:1] == "/")
-    return replace(merged, **spans, include=include, exclude=exclude)
+    return replace(merged, **durations, include=include, exclude=exclude)
 
 
-def check_places(settings: BackupSettings, given: Mapping[str, object], engine: EngineData) -> None:
+def check_paths(
+    settings: BackupSettings, overrides: Mapping[str, object], engine: EngineData
+) -> None:
     """Raise InvalidArgument for an unknown volume or a missing included path.
 
     Also raises it for a new repository in a directory that contains the data root or a backup
     source.
     """
-    chosen = msgspec.convert(given, BackupSettings)
+    requested = msgspec.convert(overrides, BackupSettings)
     volumes = {volume.Name for volume in engine.volumes}
-    for name in {*chosen.include, *chosen.exclude} - volumes:
+    for name in {*requested.include, *requested.exclude} - volumes:
         if is_pattern(name):
             continue
         if not name.startswith("/"):
             hint = f"for a directory, write ./{name}"
-            if name in chosen.exclude:
+            if name in requested.exclude:
                 hint += f"; for every path with that name, '**/{name}'"
             raise InvalidArgument(f"no such volume: {name}", hint=hint)
-        if name in chosen.include and not os.path.lexists(name):
+        if name in requested.include and not os.path.lexists(name):
             raise InvalidArgument(f"{name} doesn't exist on the engine's machine")
-    folder = os.path.realpath(chosen.repository) if chosen.repository.startswith("/") else ""
-    if folder and not Path(folder, "keys").is_dir():
+    directory = (
+        os.path.realpath(requested.repository) if requested.repository.startswith("/") else ""
+    )
+    if directory and not Path(directory, "keys").is_dir():
         sources = list_sources(engine, replace(settings, repository=""))
-        paths = [source.path for source in sources if not source.left_out and source.path != folder]
+        paths = [
+            source.path for source in sources if not source.left_out and source.path != directory
+        ]
         for path in [os.path.realpath(engine.data_root), *paths]:
-            if is_within(path, [folder]):
-                hint = f"give it its own directory, such as {Path(folder, 'sampan-backups')}"
+            if is_within(path, [directory]):
+                hint = f"give it its own directory, such as {Path(directory, 'sampan-backups')}"
                 raise InvalidArgument(
                     f"the repository can't be in a directory that contains the data in {path}",
                     hint=hint,

@@ -16,7 +16,7 @@ from sampan.errors import Conflict
 from sampan.linux.beneath import open_beneath
 
 _HEADER = b"SQLite format 3\0"
-_ENDINGS = ("-wal", "-journal")
+_LOG_SUFFIXES = ("-wal", "-journal")
 
 
 def is_database(path: Path) -> bool:
@@ -35,38 +35,38 @@ def list_unmounted_logs(user: DataUser, index: BackupIndex) -> list[str]:
         log = f"{mount.Destination}-wal"
         if not user.pid or not mount.RW or is_within(log, mounted):
             continue
-        if _measure_in_container(user.pid, log):
+        if _get_size_in_container(user.pid, log):
             path = os.path.realpath(Path(mount.Source, mount.Subpath))
             if index.find_tree(path) and is_database(Path(path)):
                 logs.append(log)
     return logs
 
 
-def _measure_in_container(pid: int, path: str) -> int:
+def _get_size_in_container(pid: int, path: str) -> int:
     try:
-        descriptor = open_beneath(Path(f"/proc/{pid}/root"), path, os.O_PATH)
+        fd = open_beneath(Path(f"/proc/{pid}/root"), path, os.O_PATH)
     except (FileNotFoundError, ProcessLookupError, PermissionError):
         return 0  # there is no log, the container has exited, or its runtime hides its files
     try:
-        return os.fstat(descriptor).st_size
+        return os.fstat(fd).st_size
     finally:
-        os.close(descriptor)
+        os.close(fd)
 
 
 def check_no_log(target: Path) -> None:
     """Raise Conflict if there is a non-empty log next to the target."""
-    for ending in _ENDINGS:
-        log = Path(f"{target}{ending}")
+    for suffix in _LOG_SUFFIXES:
+        log = Path(f"{target}{suffix}")
         if log.is_file() and log.stat().st_size:
             hint = "restore the whole directory, or first move the log away with its database"
             raise Conflict(f"SQLite would apply {log} to the restored database", hint=hint)
 
 
-def find_saved_ending(restic: Restic, index: BackupIndex, path: str) -> str | None:
+def find_saved_log_suffix(restic: Restic, index: BackupIndex, path: str) -> str | None:
     """Return the suffix of the non-empty log that the backup has for a database, or None."""
-    for ending in _ENDINGS:
-        if tree := index.find_tree(path + ending):
-            log = tree.narrow(SavedTree(path=path + ending, stored=""))
+    for suffix in _LOG_SUFFIXES:
+        if tree := index.find_tree(path + suffix):
+            log = tree.narrow(SavedTree(path=path + suffix, stored=""))
             if any(file.size for file in list_files(restic, log)):
-                return ending
+                return suffix
     return None

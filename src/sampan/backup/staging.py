@@ -13,7 +13,7 @@ from pathlib import Path
 
 from sampan.backup.layers import restore_trees
 from sampan.backup.model import SavedTree
-from sampan.backup.parents import hold_folder
+from sampan.backup.parents import pin_directory
 from sampan.backup.session import BackupSession
 from sampan.engine.backups.sources import is_within
 from sampan.engine.trash.rules import compute_reserve_bytes
@@ -24,10 +24,10 @@ from sampan.linux.sync import sync_folder
 from sampan.volumes.folders import remove_folder
 
 _RESERVE_BYTES = 1 << 30  # kept free on each disk, or 5% of the disk if that is less
-STAGE = ".sampan-restore-"
+STAGE_PREFIX = ".sampan-restore-"
 
 
-class NoRoomForFiles(Unavailable):
+class InsufficientDiskSpace(Unavailable):
     """The files don't fit on the disk."""
 
 
@@ -38,103 +38,110 @@ class NotInBackup(NotFound):
 
 
 def fetch_trees(
-    session: BackupSession, wanted: Sequence[tuple[SavedTree, Path]], reached: Collection[str]
+    session: BackupSession, targets: Sequence[tuple[SavedTree, Path]], mounted: Collection[str]
 ) -> list[Path]:
     """Restore the trees into staging directories outside `mounted`; return their paths.
 
-    Raises NoRoomForFiles up front if they don't fit, and NotInBackup.
+    Raises InsufficientDiskSpace up front if they don't fit, and NotInBackup.
     """
     stages: dict[Path, list[SavedTree]] = {}
-    places = []
+    paths = []
     token = secrets.token_hex(4)
-    for tree, target in wanted:
-        stage = _choose_stage(session.work, target, reached)
+    for tree, target in targets:
+        stage = _choose_stage(session.work, target, mounted)
         stages.setdefault(stage, []).append(tree)
-        places.append(stage / f"{token}{tree.snapshot}" / tree.stored.lstrip("/"))
+        paths.append(stage / f"{token}{tree.snapshot}" / tree.stored.lstrip("/"))
     for stage, trees in stages.items():
-        _check_room(session, stage, trees)
+        _check_space_for_trees(session, stage, trees)
     for stage, trees in stages.items():
         _fetch(session, stage, token, trees)
-    for (tree, _), place in zip(wanted, places, strict=True):
-        if not os.path.lexists(place):
+    for (tree, _), path in zip(targets, paths, strict=True):
+        if not os.path.lexists(path):
             raise NotInBackup(tree.title)
-    return places
+    return paths
 
 
-def find_top(work: Path, target: Path) -> Path | None:
+def find_top_directory(work_dir: Path, target: Path) -> Path | None:
     """Return the topmost writable directory on the target's file system.
 
-    Returns None if `work` is on that file system, or if there is no such directory.
+    Returns None if `work_dir` is on that file system, or if there is no such directory.
     """
     is_mount = find_mount(target).point == str(target)
     candidates = [target, *target.parents] if is_mount else target.parents
-    near = next(folder for folder in candidates if folder.is_dir()).resolve()
-    point = find_mount(near).point
-    device = near.stat().st_dev
-    if (point, device) == (find_mount(work).point, work.stat().st_dev):
+    nearest = next(directory for directory in candidates if directory.is_dir()).resolve()
+    point = find_mount(nearest).point
+    device = nearest.stat().st_dev
+    if (point, device) == (find_mount(work_dir).point, work_dir.stat().st_dev):
         return None
-    for folder in reversed([near, *near.parents]):
-        is_same = folder.is_relative_to(point) and folder.stat().st_dev == device
-        if is_same and os.access(folder, os.W_OK):
-            return folder
+    for directory in reversed([nearest, *nearest.parents]):
+        is_same = directory.is_relative_to(point) and directory.stat().st_dev == device
+        if is_same and os.access(directory, os.W_OK):
+            return directory
     return None
 
 
-def _choose_stage(work: Path, target: Path, reached: Collection[str]) -> Path:
+def _choose_stage(work_dir: Path, target: Path, mounted: Collection[str]) -> Path:
     """Return the staging directory for a target, creating it if necessary."""
-    top = find_top(work, target)
-    if top is None or is_within(str(top), reached):
-        return work
-    for link in work.glob("stage-*"):
+    top = find_top_directory(work_dir, target)
+    if top is None or is_within(str(top), mounted):
+        return work_dir
+    for link in work_dir.glob("stage-*"):
         if link.readlink().parent == top:
             return link.readlink()
-    stage = top / note_stage(work, top, "stage")
+    stage = top / register_stage(work_dir, top, "stage")
     stage.mkdir(0o700)
     return stage
 
 
-def note_stage(work: Path, folder: Path, kind: str) -> str:
+def register_stage(work_dir: Path, directory: Path, kind: str) -> str:
     """Return a new entry name for the directory, and register it for cleanup after the job."""
     token = secrets.token_hex(8)
-    (work / f"{kind}-{token}").symlink_to(folder / f"{STAGE}{token}")
-    return f"{STAGE}{token}"
+    (work_dir / f"{kind}-{token}").symlink_to(directory / f"{STAGE_PREFIX}{token}")
+    return f"{STAGE_PREFIX}{token}"
 
 
-def remove_stages(work: Path) -> None:
+def remove_stages(work_dir: Path) -> None:
     """Delete the staging directories that are registered in the work directory."""
-    for link in [*work.glob("stage-*"), *work.glob("copy-*")]:
+    for link in [*work_dir.glob("stage-*"), *work_dir.glob("copy-*")]:
         stage = link.readlink()
-        with suppress(FileNotFoundError, NotADirectoryError), hold_folder(stage.parent) as folder:
-            remove_folder(folder / stage.name)
+        with (
+            suppress(FileNotFoundError, NotADirectoryError),
+            pin_directory(stage.parent) as directory,
+        ):
+            remove_folder(directory / stage.name)
 
 
-def _measure_room(stage: Path) -> int:
+def _measure_free_bytes(stage: Path) -> int:
     disk = shutil.disk_usage(stage)
     return disk.free - min(_RESERVE_BYTES, disk.total // 20)
 
 
-def _check_room(session: BackupSession, stage: Path, trees: list[SavedTree]) -> None:
+def _check_space_for_trees(session: BackupSession, stage: Path, trees: list[SavedTree]) -> None:
     needed_bytes = sum(tree.disk_bytes for tree in trees)
     holes_bytes = sum(max(tree.size_bytes - tree.disk_bytes, 0) for tree in trees)
-    if holes_bytes and not session.restic.keeps_holes:
+    if holes_bytes and not session.restic.supports_sparse:
         needed_bytes += holes_bytes
-    check_room(session, stage, needed_bytes)
+    check_free_space(session, stage, needed_bytes)
 
 
-def check_room(session: BackupSession, folder: Path, needed_bytes: int) -> None:
-    """Raise NoRoomForFiles if the bytes would nearly fill the disk, or evict the trash."""
-    disk = shutil.disk_usage(folder)
-    room_bytes = _measure_room(folder)
-    how = ""
-    spared_bytes = disk.free - compute_reserve_bytes(disk.total)
-    is_beside_trash = folder.stat().st_dev == session.work.stat().st_dev
-    if needed_bytes > spared_bytes and is_beside_trash and session.client.get("/trash")["Items"]:
-        room_bytes = spared_bytes
-        how = " without emptying the trash"
-    if needed_bytes > max(room_bytes, 0):
-        raise NoRoomForFiles(
+def check_free_space(session: BackupSession, directory: Path, needed_bytes: int) -> None:
+    """Raise InsufficientDiskSpace if the bytes would nearly fill the disk, or evict the trash."""
+    disk = shutil.disk_usage(directory)
+    free_bytes = _measure_free_bytes(directory)
+    qualifier = ""
+    free_with_trash_bytes = disk.free - compute_reserve_bytes(disk.total)
+    is_trash_disk = directory.stat().st_dev == session.work.stat().st_dev
+    if (
+        needed_bytes > free_with_trash_bytes
+        and is_trash_disk
+        and session.client.get("/trash")["Items"]
+    ):
+        free_bytes = free_with_trash_bytes
+        qualifier = " without emptying the trash"
+    if needed_bytes > max(free_bytes, 0):
+        raise InsufficientDiskSpace(
             f"not enough disk space: the files need {human_size(needed_bytes)}, and "
-            f"{folder.parent} can spare {human_size(max(room_bytes, 0))}{how}"
+            f"{directory.parent} can spare {human_size(max(free_bytes, 0))}{qualifier}"
         )
 
 
@@ -143,16 +150,18 @@ def _fetch(session: BackupSession, stage: Path, token: str, trees: list[SavedTre
 
     Raises InsufficientDiskSpace if the disk's reserve is reached.
     """
-    before_bytes = _measure_room(stage)
+    before_bytes = _measure_free_bytes(stage)
     total_bytes = sum(tree.disk_bytes for tree in trees)
 
-    def watch() -> None:
-        room_bytes = _measure_room(stage)
-        if room_bytes < 0:
-            raise NoRoomForFiles(f"not enough disk space to restore the files in {stage.parent}")
-        session.steps.show(max(before_bytes - room_bytes, 0), total_bytes)
+    def check_abort() -> None:
+        free_bytes = _measure_free_bytes(stage)
+        if free_bytes < 0:
+            raise InsufficientDiskSpace(
+                f"not enough disk space to restore the files in {stage.parent}"
+            )
+        session.steps.report_progress(max(before_bytes - free_bytes, 0), total_bytes)
 
     for snapshot in {tree.snapshot for tree in trees}:
-        together = [tree for tree in trees if tree.snapshot == snapshot]
-        restore_trees(session.restic, together, stage / f"{token}{snapshot}", watch)
+        batch = [tree for tree in trees if tree.snapshot == snapshot]
+        restore_trees(session.restic, batch, stage / f"{token}{snapshot}", check_abort)
     sync_folder(stage)

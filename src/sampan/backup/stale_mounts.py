@@ -37,52 +37,54 @@ class StaleMount(Struct, frozen=True):
 
 def list_stale_mounts(engine: EngineData, within: list[str]) -> list[StaleMount]:
     """Return the stale mounts whose sources are `within` these resolved paths."""
-    folders = {volume.Name: find_folder(volume.Options) for volume in engine.volumes}
+    directories = {volume.Name: find_folder(volume.Options) for volume in engine.volumes}
     stale: list[StaleMount] = []
     for user in engine.users:
         for mount in user.mounts if user.pid else ():
-            if mount.Type not in {"bind", "volume"} or folders.get(mount.Name, "") is None:
+            if mount.Type not in {"bind", "volume"} or directories.get(mount.Name, "") is None:
                 continue
-            source = folders.get(mount.Name) or mount.Source
+            source = directories.get(mount.Name) or mount.Source
             path = os.path.realpath(f"{source}/{mount.Subpath}")
             if source and is_within(path, within) and not is_of_system(path):
                 with suppress(OSError):  # it has exited, or its runtime hides its files
-                    stale += list(_compare(user, mount, path))
+                    stale += list(_find_stale_paths(user, mount, path))
     return stale
 
 
-def _compare(user: DataUser, mount: ResolvedMount, path: str) -> Iterator[StaleMount]:
+def _find_stale_paths(user: DataUser, mount: ResolvedMount, path: str) -> Iterator[StaleMount]:
     """Yield the paths of a mount at which the container sees other files than the host."""
     with ExitStack() as stack:
 
-        def hold(descriptor: int) -> Path:
-            stack.callback(os.close, descriptor)
-            return Path(f"/proc/self/fd/{descriptor}")
+        def pin(fd: int) -> Path:
+            stack.callback(os.close, fd)
+            return Path(f"/proc/self/fd/{fd}")
 
-        root = hold(os.open(f"/proc/{user.pid}/root", os.O_PATH))
-        seen = hold(open_beneath(root, mount.Destination, os.O_PATH))
-        if _read_mount_id(seen) == _read_mount_id(root):  # the process has changed its root
+        root = pin(os.open(f"/proc/{user.pid}/root", os.O_PATH))
+        in_container = pin(open_beneath(root, mount.Destination, os.O_PATH))
+        if _read_mount_id(in_container) == _read_mount_id(root):  # the process has changed its root
             return
-        if not seen.samefile(path):
-            is_folder = seen.is_dir()
-            holds_data = mount.RW and (is_folder or _has_later_writes(user, seen, Path(path)))
-            yield StaleMount(user.name, path, holds_data, is_folder)
+        if not in_container.samefile(path):
+            is_directory = in_container.is_dir()
+            holds_data = mount.RW and (
+                is_directory or _has_later_writes(user, in_container, Path(path))
+            )
+            yield StaleMount(user.name, path, holds_data, is_directory)
             return
         others = [other.Destination for other in user.mounts if other != mount]
         inner = [other for other in others if is_within(other, [mount.Destination])]
         for disk in set(list_mounts_below(Path(path))) - {path}:  # it may have been mounted later
-            end = disk.removeprefix(path)
-            if not is_within(mount.Destination + end, inner):
+            suffix = disk.removeprefix(path)
+            if not is_within(mount.Destination + suffix, inner):
                 with suppress(OSError):
-                    covered = hold(open_beneath(seen, end, os.O_PATH | os.O_DIRECTORY))
+                    covered = pin(open_beneath(in_container, suffix, os.O_PATH | os.O_DIRECTORY))
                     if not covered.samefile(disk) and any(covered.iterdir()):
                         yield StaleMount(user.name, disk, mount.RW)
 
 
-def _has_later_writes(user: DataUser, seen: Path, on_host: Path) -> bool:
+def _has_later_writes(user: DataUser, in_container: Path, on_host: Path) -> bool:
     """Return whether the container wrote the file in this run, after the host's last changed."""
-    return seen.stat().st_mtime_ns > max(user.started_ns, on_host.stat().st_ctime_ns)
+    return in_container.stat().st_mtime_ns > max(user.started_ns, on_host.stat().st_ctime_ns)
 
 
-def _read_mount_id(held: Path) -> list[str]:
-    return re.findall(r"mnt_id:\s*(\d+)", Path("/proc/self/fdinfo", held.name).read_text())
+def _read_mount_id(fd_path: Path) -> list[str]:
+    return re.findall(r"mnt_id:\s*(\d+)", Path("/proc/self/fdinfo", fd_path.name).read_text())

@@ -47,18 +47,18 @@ def find_target(restic: Restic, index: BackupIndex, text: str) -> SavedTarget:
         volume.Name: (volume.Labels or {}).get(f"{COMPOSE}volume", "")
         for volume in index.definitions.Volumes
     }
-    volume = _choose(name, dict.fromkeys(volumes, "") | short_names)
+    volume = _resolve_name(name, dict.fromkeys(volumes, "") | short_names)
     if volume in volumes:
         return _find_in_volume(restic, index, volumes[volume], file)
     if container := container or find_container(index, name):
-        raise _refuse_unsaved(container, file)
-    for defined in index.definitions.Volumes:
-        folder = find_folder(defined.DriverOpts)
-        if defined.Name == volume and folder and index.find_tree(folder):
+        raise _make_unsaved_error(container, file)
+    for definition in index.definitions.Volumes:
+        directory = find_folder(definition.DriverOpts)
+        if definition.Name == volume and directory and index.find_tree(directory):
             raise NotFound(
-                f"volume {volume} is saved as {folder}", hint="specify that path instead"
+                f"volume {volume} is saved as {directory}", hint="specify that path instead"
             )
-    raise _refuse_unknown(text)
+    raise _make_unknown_error(text)
 
 
 def find_container(index: BackupIndex, name: str) -> ContainerDefinition | None:
@@ -74,10 +74,10 @@ def find_container(index: BackupIndex, name: str) -> ContainerDefinition | None:
             key = (labels.get(f"{COMPOSE}project", ""), labels.get(f"{COMPOSE}service", ""))
             services.setdefault(key, full_name)
     short_names = {full_name: service for (_, service), full_name in services.items()}
-    return containers.get(_choose(name, dict.fromkeys(containers, "") | short_names))
+    return containers.get(_resolve_name(name, dict.fromkeys(containers, "") | short_names))
 
 
-def _choose(name: str, short_names: Mapping[str, str]) -> str:
+def _resolve_name(name: str, short_names: Mapping[str, str]) -> str:
     """Return the full name for a full or short one, or "". Raises InvalidArgument if ambiguous."""
     if name in short_names:
         return name
@@ -92,17 +92,19 @@ def _find_in_volume(restic: Restic, index: BackupIndex, tree: SavedTree, file: s
 
     Raises InvalidArgument if both exist and differ.
     """
-    target = SavedTarget(tree, _split(file))
+    target = SavedTarget(tree, _split_path(file))
     mounts = []
     for container in index.definitions.Containers:
         mounts += [mount for mount in container.Mounts if mount.Name == tree.volume]
-    inside = _find_in_mounts(index, mounts, file) if file.startswith("/") else None
-    if not inside:
+    container_target = _find_in_mounts(index, mounts, file) if file.startswith("/") else None
+    if not container_target:
         return target
     if not list_files(restic, target.narrow()):
-        return inside
-    if inside.narrow().path != target.narrow().path and list_files(restic, inside.narrow()):
-        raise _refuse_ambiguous(f"{tree.volume}:{file}", inside)
+        return container_target
+    if container_target.narrow().path != target.narrow().path and list_files(
+        restic, container_target.narrow()
+    ):
+        raise _make_ambiguous_error(f"{tree.volume}:{file}", container_target)
     return target
 
 
@@ -117,46 +119,46 @@ def _find_in_container(
     target = _find_in_mounts(index, container.Mounts, file)
     for tree in index.trees:
         if tree.volume == name:
-            other = SavedTarget(tree, _split(file)).narrow()
+            other = SavedTarget(tree, _split_path(file)).narrow()
             is_same = target and target.narrow().path == other.path
             if not is_same and list_files(restic, other):
-                raise _refuse_ambiguous(text, target)
+                raise _make_ambiguous_error(text, target)
     if target is None:
-        raise _refuse_unsaved(container, file)
-    path = "/".join(["", *_split(file)])
-    for place in sorted(mount.Destination for mount in container.Mounts):
-        if place != path and is_within(place, [path]):
-            send(warning=f"Warning: {name}:{place} is a separate mount, and is skipped")
+        raise _make_unsaved_error(container, file)
+    path = "/".join(["", *_split_path(file)])
+    for destination in sorted(mount.Destination for mount in container.Mounts):
+        if destination != path and is_within(destination, [path]):
+            send(warning=f"Warning: {name}:{destination} is a separate mount, and is skipped")
     return target
 
 
-def _refuse_ambiguous(text: str, inside: SavedTarget | None) -> InvalidArgument:
+def _make_ambiguous_error(text: str, container_target: SavedTarget | None) -> InvalidArgument:
     name, _, file = text.partition(":")
     hint = f"for the path from the root of the volume, write {name}:{file.lstrip('/')}"
-    if inside and inside.tree.volume:
-        hint += f"; for the path in the container, {inside.tree.volume}:{'/'.join(inside.parts)}"
-    elif inside:
-        hint += f"; for the path in the container, {inside.narrow().path}"
+    if container_target and container_target.tree.volume:
+        hint += f"; for the path in the container, {container_target.tree.volume}:{'/'.join(container_target.parts)}"
+    elif container_target:
+        hint += f"; for the path in the container, {container_target.narrow().path}"
     return InvalidArgument(f"{text} is a path both in a volume and in a container", hint=hint)
 
 
-def _refuse_unsaved(container: ContainerDefinition, file: str) -> NotFound:
-    places = ", ".join(sorted(mount.Destination for mount in container.Mounts)) or "nothing"
-    hint = f"specify a full path inside a saved mount; the container mounts {places}"
+def _make_unsaved_error(container: ContainerDefinition, file: str) -> NotFound:
+    destinations = ", ".join(sorted(mount.Destination for mount in container.Mounts)) or "nothing"
+    hint = f"specify a full path inside a saved mount; the container mounts {destinations}"
     return NotFound(f"the backup has no {file} of container {container.Name}", hint=hint)
 
 
 def _find_mount(mounts: list[ResolvedMount], file: str) -> ResolvedMount | None:
     """Return the innermost mount that contains the container path."""
-    path = "/".join(["", *_split(file)])
-    around = [mount for mount in mounts if is_within(path, [mount.Destination])]
-    return max(around, key=lambda mount: len(mount.Destination), default=None)
+    path = "/".join(["", *_split_path(file)])
+    enclosing = [mount for mount in mounts if is_within(path, [mount.Destination])]
+    return max(enclosing, key=lambda mount: len(mount.Destination), default=None)
 
 
 def _find_in_mounts(
     index: BackupIndex, mounts: list[ResolvedMount], file: str
 ) -> SavedTarget | None:
-    path = "/".join(["", *_split(file)])
+    path = "/".join(["", *_split_path(file)])
     mount = _find_mount(mounts, file)
     if mount is None or not mount.Source or not index.find_tree(mount.Source):
         return None
@@ -170,14 +172,14 @@ def _find_path(index: BackupIndex, text: str) -> SavedTarget:
     path = index.resolve(name) + text.removeprefix(name)
     tree = index.find_tree(path)
     if tree is None:
-        raise _refuse_unknown(text)
+        raise _make_unknown_error(text)
     for inner in tree.inner:
         if inner.path == path:
             return SavedTarget(tree.narrow(inner), [])
-    return SavedTarget(tree, _split(path.removeprefix(tree.path)))
+    return SavedTarget(tree, _split_path(path.removeprefix(tree.path)))
 
 
-def _split(file: str) -> list[str]:
+def _split_path(file: str) -> list[str]:
     """Split a path into components. Raises InvalidArgument if it contains `..`."""
     parts = [part for part in file.split("/") if part not in {"", "."}]
     if ".." in parts:
@@ -185,6 +187,6 @@ def _split(file: str) -> list[str]:
     return parts
 
 
-def _refuse_unknown(text: str) -> NotFound:
+def _make_unknown_error(text: str) -> NotFound:
     hint = "`sampan backup files` lists what it has; for a project, use --project"
     return NotFound(f"the backup has no files of {text}", hint=hint)

@@ -32,7 +32,7 @@ NAMES = ("a", "b", "c[1]", os.fsdecode(b"caf\xe9"))
 @pytest.fixture(params=["/usr/bin", pytest.param(CONDA, marks=needs_conda, id="conda")])
 def session(request, tmp_path, monkeypatch):
     monkeypatch.setenv("PATH", str(request.param))
-    monkeypatch.setattr(reading, "_LARGE_BYTES", 200_000)
+    monkeypatch.setattr(reading, "_LARGE_FILE_BYTES", 200_000)
     for module in (changes, reading):  # however full this machine's disk is
         monkeypatch.setattr(module, "measure_spare", lambda _folder: 1 << 30)
     settings = BackupSettings(repository=str(make_repository(tmp_path)[0]), key=KEY)
@@ -81,7 +81,7 @@ def save(session, roots, *, before_reading, before_pause, in_pause, patterns=(),
     first = FirstScan()
     trees = [SavedTree(path=str(root), stored=str(root), patterns=[*patterns]) for root in roots]
     for tree in trees:
-        rescan(tree, note=first.note)
+        rescan(tree, on_entry=first.record_entry)
     before_reading()
 
     @contextmanager
@@ -181,7 +181,7 @@ def test_a_copy_that_was_made_ahead_gives_way_to_an_earlier_group(session, tmp_p
     def grow():
         write_files(tmp_path, {"early/new": "x" * 700_000})
 
-    monkeypatch.setattr(changes, "measure_spare", measure_spare)
+    monkeypatch.setattr(changes, "measure_spare_bytes", measure_spare)
     steps = {"before_reading": grow, "before_pause": list, "in_pause": list}
     trees = save(session, [tmp_path / "early", tmp_path / "late"], **steps, are_apart=True)
     assert 400_000 < measures[1] < 500_000  # the large file was copied during the first reading

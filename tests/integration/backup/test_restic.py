@@ -74,7 +74,7 @@ def test_the_first_contact_has_a_time_limit(open_repository, monkeypatch):
             released.wait()
 
     released = threading.Event()
-    monkeypatch.setattr(restic, "_CONTACT_S", 1)
+    monkeypatch.setattr(restic, "_CONNECT_TIMEOUT_S", 1)
     with serving(Broken) as address, pytest.raises(Unavailable, match="didn't answer within 1 s"):
         open_repository(address).list_snapshots()
     released.set()

@@ -9,7 +9,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from sampan.backup.dumps import DumpFailed, plan_passing_dumps, read_dump, render_command
+from sampan.backup.dumps import DumpFailed, plan_ephemeral_dumps, read_dump, render_command
 from sampan.engine.backups.sources import DataUser
 from sampan.lib.labels import BACKUP, BACKUP_DUMP
 from support.programs import write_script
@@ -99,7 +99,7 @@ def test_a_writer_that_stays_in_the_background_fails_the_dump(shell, label, stat
 @pytest.mark.parametrize(("labels", "dumped"), [({}, ["db"]), ({BACKUP: "false"}, [])])
 def test_a_passing_container_is_dumped_unless_it_is_left_out(labels, dumped):
     user = DataUser("db", {BACKUP_DUMP: "postgres", **labels}, [], is_passing=True, is_running=True)
-    assert list(plan_passing_dumps([user])) == dumped
+    assert list(plan_ephemeral_dumps([user])) == dumped
 
 
 def test_a_dump_that_begins_after_its_limit_is_ended(tmp_path):

@@ -4,9 +4,9 @@ from unittest.mock import Mock
 
 import pytest
 
-from sampan.backup.restore_test.start_groups import CopyFailure, find_excuses
+from sampan.backup.restore_test.start_groups import CopyFailure, find_inconclusive
 from sampan.backup.restore_test.starting import NoMemoryForCopies, check_memory
-from sampan.backup.server import list_swarm_gaps
+from sampan.backup.server import list_swarm_omissions
 from sampan.engine.definitions.model import ContainerDefinition
 from sampan.lib.labels import BACKUP_DUMP, COMPOSE
 from sampan.wire.containers import CreateRequest, HealthConfig
@@ -22,7 +22,7 @@ def define(name, needs="", labels=(), **settings):
 
 
 def list_excused(containers, failures, unstarted=()):
-    return sorted(find_excuses({old.Name: old for old in containers}, failures, unstarted))
+    return sorted(find_inconclusive({old.Name: old for old in containers}, failures, unstarted))
 
 
 def test_the_lack_of_a_neighbour_excuses_only_those_that_need_it():
@@ -65,5 +65,5 @@ def test_copies_need_as_much_memory_as_their_originals(key):
 def test_a_manager_names_the_nodes_whose_volumes_it_lacks():
     nodes = [{"ID": name, "Description": {"Hostname": f"host-{name}"}} for name in "abc"]
     answers = {"/info": {"Swarm": {"ControlAvailable": True, "NodeID": "a"}}, "/nodes": nodes}
-    gaps = list_swarm_gaps(Mock(get=answers.get), [])
+    gaps = list_swarm_omissions(Mock(get=answers.get), [])
     assert gaps[-1].startswith("The volumes of host-b, host-c aren't saved")

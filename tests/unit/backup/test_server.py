@@ -5,7 +5,7 @@ from unittest.mock import Mock
 import pytest
 
 from sampan.backup.model import SavedTree
-from sampan.backup.server import SWARM_COPY, check_guards, list_swarm_gaps
+from sampan.backup.server import SWARM_COPY, check_security_settings, list_swarm_omissions
 from sampan.daemon.configuration.config import DaemonConfig
 from sampan.daemon.late_parts import _list_guards
 from sampan.errors import Conflict
@@ -19,14 +19,15 @@ def make_client(state):
 def test_a_locked_manager_names_its_missing_or_old_snapshot():
     client = make_client("locked")
     keyring = SavedTree(path="/keyring", stored="/keyring", engine_file=SWARM_COPY + "keyring")
-    assert "isn't saved: this manager is locked" in list_swarm_gaps(client, [])[0]
+    assert "isn't saved: this manager is locked" in list_swarm_omissions(client, [])[0]
     assert (
-        "from an earlier snapshot: this manager is locked" in list_swarm_gaps(client, [keyring])[0]
+        "from an earlier snapshot: this manager is locked"
+        in list_swarm_omissions(client, [keyring])[0]
     )
 
 
 def test_a_worker_lacks_nothing():
-    assert list_swarm_gaps(make_client("active"), []) == []
+    assert list_swarm_omissions(make_client("active"), []) == []
 
 
 def make_setup(ip):
@@ -39,12 +40,12 @@ def make_setup(ip):
 )
 def test_a_restore_refuses_only_a_wider_address(narrow, wide):
     with pytest.raises(Conflict, match=f'"ip": "{wide}"'):
-        check_guards(make_setup(narrow), make_setup(wide))
-    check_guards(make_setup(wide), make_setup(narrow))
+        check_security_settings(make_setup(narrow), make_setup(wide))
+    check_security_settings(make_setup(wide), make_setup(narrow))
 
 
 def test_a_new_machine_may_have_another_address_of_the_same_kind(capsys):
-    check_guards(make_setup("10.0.0.1"), make_setup("192.168.1.2"))
+    check_security_settings(make_setup("10.0.0.1"), make_setup("192.168.1.2"))
     assert "192.168.1.2" in capsys.readouterr().out
 
 
@@ -56,6 +57,6 @@ def make_engine(**settings):
 def test_ports_that_obeyed_the_hosts_firewall_still_do_after_a_restore(key):
     saved = make_engine(**{key: False})
     with pytest.raises(Conflict, match=f'"{key}": false'):
-        check_guards(saved, make_engine())
+        check_security_settings(saved, make_engine())
     for engine in (saved, make_engine(iptables=False), make_engine(publish_mode="firewall")):
-        check_guards(saved, engine)
+        check_security_settings(saved, engine)

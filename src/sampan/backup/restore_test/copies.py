@@ -2,8 +2,8 @@
 
 Copies can't affect the originals. Their settings come from an allowlist, so they have no published
 ports, labels, devices or restart policy. They mount only restored files. Their networks have no
-route to the outside or the host, so they can reuse the original subnets. `clean` finds the copies
-even after a kill. It matches both name and label, because an image may have the label too.
+route to the outside or the host, so they can reuse the original subnets. `clean_up_job` finds the
+copies even after a kill. It matches both name and label, because an image may have the label too.
 """
 
 from collections.abc import Collection
@@ -11,7 +11,7 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from sampan.backup.dumps import end_dump
+from sampan.backup.dumps import kill_dump
 from sampan.backup.model import BackupIndex
 from sampan.backup.restore_test.start_groups import find_network_owner, list_links
 from sampan.backup.staging import remove_stages
@@ -25,34 +25,34 @@ from sampan.store.removal import remove_tree
 from sampan.wire import containers as wire
 from sampan.wire.networks import IPAMView, NetworkCreate
 
-TRIAL_LABELS = {BACKUP_TRIAL: "true"}
-_HARMLESS = (
+TEST_LABELS = {BACKUP_TRIAL: "true"}
+_ALLOWED_HOST_SETTINGS = (
     *("Memory", "MemorySwap", "NanoCpus", "PidsLimit", "ShmSize", "Tmpfs", "Ulimits", "Init"),
     *("ReadonlyRootfs", "GroupAdd", "CapAdd", "CapDrop", "SecurityOpt", "UsernsMode"),
     *("ExtraHosts", "Sysctls", "Runtime", "Dns", "DnsOptions", "DnsSearch"),
 )
 _SYSTEM_FILES = ("/etc/localtime", "/etc/timezone")
-_FIRST_TO_BE_KILLED = 1000  # copies are killed first when the host runs out of memory
+_MAX_OOM_SCORE_ADJ = 1000  # copies are killed first when the host runs out of memory
 
 
-def name_copy(name: str) -> str:
+def make_copy_name(name: str) -> str:
     return f"{TRIAL_NAME}-{name}"[:255]
 
 
-def clean(client: Client, work: Path) -> None:
+def clean_up_job(client: Client, work_dir: Path) -> None:
     """Clean up after a job: its dump process, restore test objects, and directories."""
-    if not work.exists():
+    if not work_dir.exists():
         return
-    end_dump(work)
-    ours = encode_filters({"label": [BACKUP_TRIAL], "name": [f"^/?{TRIAL_NAME}"]})
-    for container in client.get("/containers/json", [("all", "1"), *ours]):
+    kill_dump(work_dir)
+    filters = encode_filters({"label": [BACKUP_TRIAL], "name": [f"^/?{TRIAL_NAME}"]})
+    for container in client.get("/containers/json", [("all", "1"), *filters]):
         client.delete(f"/containers/{container['Id']}", [("force", "1"), ("v", "1")])
-    for network in client.get("/networks", ours):
+    for network in client.get("/networks", filters):
         client.delete(f"/networks/{network['Id']}")
-    for volume in client.get("/volumes", ours).get("Volumes") or []:
+    for volume in client.get("/volumes", filters).get("Volumes") or []:
         client.delete(f"/volumes/{volume['Name']}")
-    remove_stages(work)
-    remove_tree(work)
+    remove_stages(work_dir)
+    remove_tree(work_dir)
 
 
 def explain_untestable(container: ContainerDefinition, index: BackupIndex) -> str:
@@ -71,85 +71,99 @@ def explain_untestable(container: ContainerDefinition, index: BackupIndex) -> st
 
 def define_network(name: str, index: BackupIndex) -> NetworkCreate:
     """Return the definition of an isolated test network; `name` is the copy's name."""
-    old = _find_network(name, index) or NetworkCreate()
-    pools = {":" in pool.Subnet: pool for pool in (old.IPAM and old.IPAM.Config) or ()}
+    original = _find_network(name, index) or NetworkCreate()
+    pools = {":" in pool.Subnet: pool for pool in (original.IPAM and original.IPAM.Config) or ()}
     return NetworkCreate(
         Name=name,
         Internal=True,
-        EnableIPv6=bool(old.EnableIPv6),
+        EnableIPv6=bool(original.EnableIPv6),
         IPAM=IPAMView(Config=list(pools.values())),
         Options={f"com.docker.network.bridge.gateway_mode_ipv{kind}": "isolated" for kind in "46"},
-        Labels=TRIAL_LABELS,
+        Labels=TEST_LABELS,
     )
 
 
-def _find_network(copy: str, index: BackupIndex) -> NetworkCreate | None:
+def _find_network(copy_name: str, index: BackupIndex) -> NetworkCreate | None:
     """Return the saved network whose test copy has this name, if any."""
-    return next((old for old in index.definitions.Networks if name_copy(old.Name) == copy), None)
+    return next(
+        (
+            original
+            for original in index.definitions.Networks
+            if make_copy_name(original.Name) == copy_name
+        ),
+        None,
+    )
 
 
 def define_copy(
-    old: ContainerDefinition, index: BackupIndex, sources: dict[str, str], started: Collection[str]
+    original: ContainerDefinition,
+    index: BackupIndex,
+    sources: dict[str, str],
+    started: Collection[str],
 ) -> ContainerDefinition:
     """Return the definition of a container's isolated copy.
 
     `sources` maps saved paths to the restored trees, and `started` names the containers that get a
     copy.
     """
-    request = old.Request
-    mounts = [mount for mount in old.Mounts if mount.Source not in _SYSTEM_FILES]
-    owner = find_network_owner(old)
-    endpoints = {} if owner in started else _copy_endpoints(old, index, started)
+    request = original.Request
+    mounts = [mount for mount in original.Mounts if mount.Source not in _SYSTEM_FILES]
+    owner = find_network_owner(original)
+    endpoints = {} if owner in started else _copy_endpoints(original, index, started)
     host = wire.HostSettings(
-        **{key: getattr(request.HostConfig, key) for key in _HARMLESS},
+        **{key: getattr(request.HostConfig, key) for key in _ALLOWED_HOST_SETTINGS},
         Mounts=[_copy_mount(mount, index, sources) for mount in mounts],
-        NetworkMode=next(iter(endpoints), f"container:{name_copy(owner)}"),
+        NetworkMode=next(iter(endpoints), f"container:{make_copy_name(owner)}"),
         LogConfig=wire.LogSettings(Type="json-file"),
-        OomScoreAdj=_FIRST_TO_BE_KILLED,
+        OomScoreAdj=_MAX_OOM_SCORE_ADJ,
     )
     request = replace(
         request,
-        Image=old.ImageId,
+        Image=original.ImageId,
         # An image's labels are inherited: with Compose's, the copy would belong to the project.
-        Labels={PROJECT: "", f"{COMPOSE}service": "", **TRIAL_LABELS},
+        Labels={PROJECT: "", f"{COMPOSE}service": "", **TEST_LABELS},
         Healthcheck=replace(
             request.Healthcheck or wire.HealthConfig(), Interval=10**9, StartInterval=10**9
         ),
         HostConfig=host,
         NetworkingConfig=wire.NetworkingRequest(EndpointsConfig=endpoints),
     )
-    return replace(old, Name=name_copy(old.Name), Request=request, Mounts=[])
+    return replace(original, Name=make_copy_name(original.Name), Request=request, Mounts=[])
 
 
 def _copy_endpoints(
-    old: ContainerDefinition, index: BackupIndex, started: Collection[str]
+    original: ContainerDefinition, index: BackupIndex, started: Collection[str]
 ) -> dict[str, wire.EndpointSettings]:
     """Return a container's names, links and fixed addresses on the copies of its networks."""
-    links = [f"{name_copy(name)}:{alias}" for name, alias in list_links(old) if name in started]
-    asked = old.Request.NetworkingConfig.EndpointsConfig or {"none": wire.EndpointSettings()}
+    links = [
+        f"{make_copy_name(name)}:{alias}" for name, alias in list_links(original) if name in started
+    ]
+    requested = original.Request.NetworkingConfig.EndpointsConfig or {
+        "none": wire.EndpointSettings()
+    }
     endpoints = {}
-    for network, endpoint in asked.items():
-        is_saved = _find_network(name_copy(network), index) is not None
-        endpoints[name_copy(network)] = wire.EndpointSettings(
-            Aliases=sorted({old.Name, *(endpoint.Aliases or ())}),
+    for network, endpoint in requested.items():
+        is_saved = _find_network(make_copy_name(network), index) is not None
+        endpoints[make_copy_name(network)] = wire.EndpointSettings(
+            Aliases=sorted({original.Name, *(endpoint.Aliases or ())}),
             Links=links or None,
             IPAMConfig=endpoint.IPAMConfig if is_saved else None,
         )
     return endpoints
 
 
-def _copy_mount(old: ResolvedMount, index: BackupIndex, sources: dict[str, str]) -> wire.Mount:
+def _copy_mount(original: ResolvedMount, index: BackupIndex, sources: dict[str, str]) -> wire.Mount:
     """Return a copy's mount, with saved data replaced by the restored tree from `sources`."""
-    mount = wire.Mount(Type=old.Type, Target=old.Destination, ReadOnly=not old.RW)
-    if old.ImageId:
-        options = wire.MountImageOptions(Subpath=old.Subpath)
-        return replace(mount, Source=old.ImageId, ImageOptions=options)
-    if not (tree := index.find_tree(old.Source)):
+    mount = wire.Mount(Type=original.Type, Target=original.Destination, ReadOnly=not original.RW)
+    if original.ImageId:
+        options = wire.MountImageOptions(Subpath=original.Subpath)
+        return replace(mount, Source=original.ImageId, ImageOptions=options)
+    if not (tree := index.find_tree(original.Source)):
         return mount
     source = sources[tree.path]
-    inner = index.resolve(old.Source).removeprefix(tree.path)
-    inner = f"{inner}/{old.Subpath}".strip("/")
+    subpath = index.resolve(original.Source).removeprefix(tree.path)
+    subpath = f"{subpath}/{original.Subpath}".strip("/")
     if tree.volume:
-        part = wire.MountVolumeOptions(Subpath=inner, NoCopy=True)
-        return replace(mount, Type="volume", Source=source, VolumeOptions=part)
-    return replace(mount, Type="bind", Source=str(resolve_beneath(Path(source), inner)))
+        volume_options = wire.MountVolumeOptions(Subpath=subpath, NoCopy=True)
+        return replace(mount, Type="volume", Source=source, VolumeOptions=volume_options)
+    return replace(mount, Type="bind", Source=str(resolve_beneath(Path(source), subpath)))

@@ -12,7 +12,7 @@ from typing import TypeVar
 
 from msgspec import Struct
 
-from sampan.backup.restore_test.copies import name_copy
+from sampan.backup.restore_test.copies import make_copy_name
 from sampan.client.api import Client
 from sampan.engine.containers.create.ports import list_port_requests
 from sampan.engine.definitions.model import ContainerDefinition
@@ -37,7 +37,7 @@ from sampan.wire.containers import ContainerConfig
 Result = TypeVar("Result")
 
 
-class _Inspected(codec.Wire, frozen=True, kw_only=True):
+class _InspectedContainer(codec.Wire, frozen=True, kw_only=True):
     State: StateView
     Config: ContainerConfig
     NetworkSettings: SummaryNetworks
@@ -55,14 +55,15 @@ class CopyEvidence(Struct, frozen=True):
     failed_check: bool = False
 
 
-def plan_requirements(client: Client, old: ContainerDefinition) -> ReadinessRequirements:
+def plan_requirements(client: Client, definition: ContainerDefinition) -> ReadinessRequirements:
     """Return the readiness requirements of the container's copy, which must already exist.
 
     Sends probes to the original if it is running.
     """
-    config = _inspect(client, name_copy(old.Name)).Config  # includes the image's exposed ports
-    host = old.Request.HostConfig
-    labels = read_labels(old.Request.Labels)
+    # Includes the image's exposed ports.
+    config = _inspect(client, make_copy_name(definition.Name)).Config
+    host = definition.Request.HostConfig
+    labels = read_labels(definition.Request.Labels)
     routes = add_checks(read_routes(labels, list_tcp_ports(config, host)), labels)
     all_probes = select_probes(routes, baseline=[route.site for route in routes])
     requests = list_port_requests(config, host)
@@ -70,11 +71,11 @@ def plan_requirements(client: Client, old: ContainerDefinition) -> ReadinessRequ
     # An open port is no evidence for a domain that could be probed instead.
     ports |= {route.port for route in routes} - {probe.port for probe in all_probes}
 
-    original = _find_running(client, old.Name)
+    original = _find_running(client, definition.Name)
     if original is None:
         return ReadinessRequirements(one_of_ports=frozenset(ports), probes=all_probes)
     ports &= list_listening(original.State.Pid)
-    probes = _select_answered(_find_address(original, old), routes)
+    probes = _select_answered_probes(_find_address(original, definition), routes)
     has_other_evidence = ports or original.State.Health or labels.get(BACKUP_DUMP)
     if not probes and not has_other_evidence:  # the original may have broken since the backup
         probes = all_probes
@@ -82,44 +83,48 @@ def plan_requirements(client: Client, old: ContainerDefinition) -> ReadinessRequ
 
 
 def check_copy(
-    client: Client, old: ContainerDefinition, requirements: ReadinessRequirements
+    client: Client, definition: ContainerDefinition, requirements: ReadinessRequirements
 ) -> Readiness:
     """Check the readiness of the container's copy once. A probe may take ten seconds."""
-    copy = _inspect(client, name_copy(old.Name))
+    copy = _inspect(client, make_copy_name(definition.Name))
     health = copy.State.Health.Status if copy.State.Health else ""
-    target = ProbeTarget(copy.State.Pid, _find_address(copy, old), health)
-    return _run(lambda workers: check_readiness(target, requirements, workers))
+    target = ProbeTarget(copy.State.Pid, _find_address(copy, definition), health)
+    return _run_sync(lambda workers: check_readiness(target, requirements, workers))
 
 
-def _select_answered(address: ProbeAddress, routes: list[CheckedRoute]) -> list[CheckedRoute]:
+def _select_answered_probes(
+    address: ProbeAddress, routes: list[CheckedRoute]
+) -> list[CheckedRoute]:
     """Probe the routes at `address`, and return the probes that a copy must pass."""
-    return select_probes(routes, _run(lambda workers: probe_baseline(address, routes, workers)))
+    return select_probes(
+        routes, _run_sync(lambda workers: probe_baseline(address, routes, workers))
+    )
 
 
-def _inspect(client: Client, name: str) -> _Inspected:
-    return codec.convert(client.get(f"/containers/{name}/json"), _Inspected)
+def _inspect(client: Client, name: str) -> _InspectedContainer:
+    return codec.convert(client.get(f"/containers/{name}/json"), _InspectedContainer)
 
 
-def _find_running(client: Client, name: str) -> _Inspected | None:
+def _find_running(client: Client, name: str) -> _InspectedContainer | None:
     body = client.find(f"/containers/{name}/json")
     if body is None:
         return None
-    container = codec.convert(body, _Inspected)
+    container = codec.convert(body, _InspectedContainer)
     return container if container.State.Status == "running" else None
 
 
-def _find_address(container: _Inspected, old: ContainerDefinition) -> ProbeAddress:
+def _find_address(container: _InspectedContainer, definition: ContainerDefinition) -> ProbeAddress:
     """Return the address at which to probe the original container or its copy."""
     netns = f"/proc/{container.State.Pid}/ns/net"
     # On the host's network the proxy connects to loopback, so the program may listen only there.
-    if old.Request.HostConfig.NetworkMode != HOST:
+    if definition.Request.HostConfig.NetworkMode != HOST:
         for endpoint in container.NetworkSettings.Networks.values():
             if endpoint.IPAddress:
                 return ProbeAddress(netns, endpoint.IPAddress)
     return ProbeAddress(netns)
 
 
-def _run(check: Callable[[Workers], Awaitable[Result]]) -> Result:
+def _run_sync(check: Callable[[Workers], Awaitable[Result]]) -> Result:
     async def run_with_workers() -> Result:
         with closing(Workers()) as workers:
             return await check(workers)

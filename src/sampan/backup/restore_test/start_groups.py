@@ -15,12 +15,12 @@ from sampan.engine.containers.kinds import PROJECT_LABEL, SERVICE_LABEL, name_se
 from sampan.engine.definitions.model import ContainerDefinition
 from sampan.lib.labels import BACKUP_DUMP, COMPOSE, read_labels
 
-_SHARED_BY_STRANGERS = frozenset({"bridge", "default", "host", "none"})
+_BUILTIN_NETWORKS = frozenset({"bridge", "default", "host", "none"})
 _WORD = re.compile(r"\w(?:[\w.-]*\w)?")
 _ADDRESS = re.compile(r"\b(?:\d{1,3}\.){3}\d{1,3}\b")
 _URL_HOST = re.compile(r"https?://((?:[a-z0-9-]+\.)+[a-z]{2,})", re.IGNORECASE)
 # Log messages are the only way in which programs report missing egress.
-_NO_WAY_OUT = re.compile(
+_NO_EGRESS_PATTERN = re.compile(
     r"network is unreachable|ENETUNREACH|EAI_AGAIN|ENOTFOUND|bad address '|no such host"
     r"|could not resolve|name or service not known|temporary failure in name resolution",
     re.IGNORECASE,
@@ -39,7 +39,7 @@ class CopyFailure(Struct, frozen=True):
     has_knocked: bool = False
 
 
-def name_service_of(container: ContainerDefinition) -> str:
+def derive_service_key(container: ContainerDefinition) -> str:
     """Return the key that a container shares with its replicas and its replacements."""
     return name_service(container.Request.Labels or {}, container.Name)
 
@@ -60,64 +60,68 @@ def find_network_owner(container: ContainerDefinition) -> str:
     return owner if kind == "container" else ""
 
 
-def join_circles(index: BackupIndex) -> list[list[SavedGroup]]:
+def plan_start_groups(index: BackupIndex) -> list[list[SavedGroup]]:
     """Merge connected groups into start groups, omitting those without files."""
     running = {
         container.Name: container for container in index.definitions.Containers if container.Running
     }
-    circles: list[tuple[set[str], list[SavedGroup]]] = []
+    start_groups: list[tuple[set[str], list[SavedGroup]]] = []
     for group in index.groups:
-        ties: set[str] = set()
+        connections: set[str] = set()
         for name in running.keys() & group.members:
-            ties |= _list_ties(running[name])
+            connections |= _list_connections(running[name])
         groups = [group]
-        for other_ties, others in [circle for circle in circles if circle[0] & ties]:
-            circles.remove((other_ties, others))
-            ties |= other_ties
+        for other_connections, others in [
+            start_group for start_group in start_groups if start_group[0] & connections
+        ]:
+            start_groups.remove((other_connections, others))
+            connections |= other_connections
             groups = others + groups
-        circles.append((ties, groups))
-    return [groups for _, groups in circles if any(group.trees for group in groups)]
+        start_groups.append((connections, groups))
+    return [groups for _, groups in start_groups if any(group.trees for group in groups)]
 
 
-def _list_ties(container: ContainerDefinition) -> set[str]:
+def _list_connections(container: ContainerDefinition) -> set[str]:
     """Return the container and network names that connect a container to others."""
     networks = (container.Request.NetworkingConfig.EndpointsConfig or {}).keys()
     names = {container.Name, find_network_owner(container), *dict(list_links(container))} - {""}
-    return names | {f"network {name}" for name in networks - _SHARED_BY_STRANGERS}
+    return names | {f"network {name}" for name in networks - _BUILTIN_NETWORKS}
 
 
-def is_declared(container: ContainerDefinition, other: ContainerDefinition) -> bool:
+def declares_dependency(container: ContainerDefinition, other: ContainerDefinition) -> bool:
     """Return whether a container depends on `other` by link, network mode or `depends_on`."""
     if other.Name == find_network_owner(container) or other.Name in dict(list_links(container)):
         return True
     labels = container.Request.Labels or {}
-    others = other.Request.Labels or {}
-    needs = [entry.partition(":")[0] for entry in labels.get(f"{COMPOSE}depends_on", "").split(",")]
+    other_labels = other.Request.Labels or {}
+    dependencies = [
+        entry.partition(":")[0] for entry in labels.get(f"{COMPOSE}depends_on", "").split(",")
+    ]
     return (
-        labels.get(PROJECT_LABEL) == others.get(PROJECT_LABEL)
-        and others.get(SERVICE_LABEL) in needs
+        labels.get(PROJECT_LABEL) == other_labels.get(PROJECT_LABEL)
+        and other_labels.get(SERVICE_LABEL) in dependencies
     )
 
 
-def may_need(
+def may_depend_on(
     container: ContainerDefinition, other: ContainerDefinition, lines: Sequence[str] = ()
 ) -> bool:
     """Return whether a container may depend on the other one.
 
     That is, it declares the dependency, or names the other in its settings or in its log `lines`.
     """
-    if is_declared(container, other):
+    if declares_dependency(container, other):
         return True
-    if other is container or is_declared(other, container):
+    if other is container or declares_dependency(other, container):
         return False
     request = container.Request
     texts = [variable.partition("=")[2] for variable in request.Env or ()]
     texts += [*(request.Entrypoint or ()), *(request.Cmd or ()), *(request.HostConfig.Dns or ())]
-    texts += [*_list_check(container), *lines]
+    texts += [*_list_health_command(container), *lines]
     return not _list_names(other).isdisjoint(_WORD.findall(" ".join(texts)))
 
 
-def _list_check(container: ContainerDefinition) -> list[str]:
+def _list_health_command(container: ContainerDefinition) -> list[str]:
     health = container.Request.Healthcheck
     return list(health.Test or ()) if health else []
 
@@ -132,7 +136,7 @@ def _list_names(container: ContainerDefinition) -> set[str]:
     return names
 
 
-def explain_excuse(
+def explain_inconclusive(
     container: ContainerDefinition, failure: CopyFailure, absent: Collection[ContainerDefinition]
 ) -> str:
     """Return why a copy may have failed even with intact data, or "" if no reason is known.
@@ -142,16 +146,16 @@ def explain_excuse(
     if read_labels(container.Request.Labels).get(BACKUP_DUMP):
         return ""
     for other in absent:
-        if may_need(container, other, failure.lines):
+        if may_depend_on(container, other, failure.lines):
             return f"it needs {other.Name}, which isn't tested"
-    has_said = any(map(_NO_WAY_OUT.search, failure.lines[-3:]))
-    if has_said or failure.has_knocked or _checks_outside(container):
+    has_egress_error = any(map(_NO_EGRESS_PATTERN.search, failure.lines[-3:]))
+    if has_egress_error or failure.has_knocked or _has_external_health_check(container):
         return "it needs external network access, which test copies don't have"
     return ""
 
 
-def _checks_outside(container: ContainerDefinition) -> bool:
-    check = " ".join(_list_check(container))
+def _has_external_health_check(container: ContainerDefinition) -> bool:
+    check = " ".join(_list_health_command(container))
     hosts = [host for host in _URL_HOST.findall(check) if not host.endswith(".localhost")]
     try:
         return bool(hosts) or any(ip_address(text).is_global for text in _ADDRESS.findall(check))
@@ -159,7 +163,7 @@ def _checks_outside(container: ContainerDefinition) -> bool:
         return False
 
 
-def find_excuses(
+def find_inconclusive(
     containers: Mapping[str, ContainerDefinition],
     failures: Mapping[str, CopyFailure],
     unstarted: Collection[str],
@@ -168,12 +172,12 @@ def find_excuses(
 
     A container whose failure is inconclusive counts as unavailable to the others.
     """
-    excuses: dict[str, str] = {}
+    reasons: dict[str, str] = {}
     while True:
-        absent = [containers[name] for name in [*unstarted, *excuses]]
-        count = len(excuses)
-        for name in failures.keys() - excuses.keys():
-            if excuse := explain_excuse(containers[name], failures[name], absent):
-                excuses[name] = excuse
-        if len(excuses) == count:
-            return excuses
+        absent = [containers[name] for name in [*unstarted, *reasons]]
+        count = len(reasons)
+        for name in failures.keys() - reasons.keys():
+            if reason := explain_inconclusive(containers[name], failures[name], absent):
+                reasons[name] = reason
+        if len(reasons) == count:
+            return reasons

@@ -13,15 +13,15 @@ from pathlib import Path
 from msgspec import Struct
 
 from sampan.backup.dumps import DumpFailed, read_dump
-from sampan.backup.restore_test.copies import name_copy
+from sampan.backup.restore_test.copies import make_copy_name
 from sampan.backup.restore_test.evidence import CopyEvidence, check_copy, plan_requirements
 from sampan.backup.restore_test.start_groups import (
     CopyFailure,
-    explain_excuse,
-    may_need,
-    name_service_of,
+    derive_service_key,
+    explain_inconclusive,
+    may_depend_on,
 )
-from sampan.backup.session import BackupSession, explain
+from sampan.backup.session import BackupSession, format_error
 from sampan.client.api import Client
 from sampan.client.errors import EngineError
 from sampan.engine.definitions.model import ContainerDefinition
@@ -33,14 +33,14 @@ from sampan.lib.units import human_size
 from sampan.wire.container_views import StateView
 from sampan.wire.stdcopy import Demultiplexer
 
-_READY_S = 300.0
-_STEADY_S = 3.0  # for a container without a health check or dump
-_EXCUSE_S = 10.0  # how long to wait for an unhealthy copy whose dependency is missing
-_STARTS = 3
-_PATIENT_STARTS = 6  # spans half a minute, for a dependency that can't report readiness
+_READY_TIMEOUT_S = 300.0
+_MIN_UPTIME_S = 3.0  # for a container without a health check or dump
+_UNHEALTHY_GRACE_S = 10.0  # how long to wait for an unhealthy copy whose dependency is missing
+_MAX_STARTS = 3
+_MAX_STARTS_WITH_DEPENDENCY = 6  # spans half a minute, for a dependency that can't report readiness
 _LOG_LINES = 10
 _NOTHING_TO_CHECK = "runs, but has no health check, dump, open published port or domain"
-_RESERVE_BYTES = 150 << 20  # or 5% of the total memory if that is more
+_MEMORY_RESERVE_BYTES = 150 << 20  # or 5% of the total memory if that is more
 
 
 class NoMemoryForCopies(Unavailable):
@@ -50,7 +50,7 @@ class NoMemoryForCopies(Unavailable):
 def _measure_spare_memory() -> int:
     lines = Path("/proc/meminfo").read_text().splitlines()
     sizes = {line.partition(":")[0]: int(line.split()[1]) << 10 for line in lines}
-    return sizes["MemAvailable"] - max(_RESERVE_BYTES, sizes["MemTotal"] // 20)
+    return sizes["MemAvailable"] - max(_MEMORY_RESERVE_BYTES, sizes["MemTotal"] // 20)
 
 
 def check_memory(client: Client, containers: Sequence[ContainerDefinition]) -> None:
@@ -59,8 +59,10 @@ def check_memory(client: Client, containers: Sequence[ContainerDefinition]) -> N
     for container in containers:
         query = [("stream", "0"), ("one-shot", "1")]
         stats = client.find(f"/containers/{container.Name}/stats", query) or {}
-        figures = (stats.get("memory_stats") or {}).get("stats") or {}
-        needed_bytes += figures.get("anon", figures.get("rss", 0)) + figures.get("shmem", 0)
+        memory_stats = (stats.get("memory_stats") or {}).get("stats") or {}
+        needed_bytes += memory_stats.get("anon", memory_stats.get("rss", 0)) + memory_stats.get(
+            "shmem", 0
+        )
     spare_bytes = max(_measure_spare_memory(), 0)
     if needed_bytes > spare_bytes:
         raise NoMemoryForCopies(
@@ -89,12 +91,12 @@ class _CopyRun(Struct, kw_only=True):
 
     @property
     def name(self) -> str:
-        return name_copy(self.old.Name)
+        return make_copy_name(self.old.Name)
 
     @property
-    def is_settled(self) -> bool:
-        is_spent = not self.is_up and self.starts >= self.most_starts
-        return self.is_ready or self.is_hopeless or is_spent
+    def is_finished(self) -> bool:
+        is_exhausted = not self.is_up and self.starts >= self.most_starts
+        return self.is_ready or self.is_hopeless or is_exhausted
 
 
 class CopyStarter:
@@ -109,20 +111,20 @@ class CopyStarter:
     ) -> None:
         self._session = session
         self._absent = absent
-        self._were_ready: set[str] = set()
+        self._ever_ready: set[str] = set()
         self._runs = []
-        for old in containers:
-            is_patient = any(may_need(old, other) for other in containers)
-            most_starts = _PATIENT_STARTS if is_patient else _STARTS
+        for original in containers:
+            has_dependency = any(may_depend_on(original, other) for other in containers)
+            max_starts = _MAX_STARTS_WITH_DEPENDENCY if has_dependency else _MAX_STARTS
             run = _CopyRun(
-                old=old,
-                requirements=plan_requirements(session.client, old),
-                saved_bytes=dump_sizes.get(old.Name, 0),
-                most_starts=most_starts,
+                old=original,
+                requirements=plan_requirements(session.client, original),
+                saved_bytes=dump_sizes.get(original.Name, 0),
+                most_starts=max_starts,
             )
             self._runs.append(run)
         self._last_ready_s = time.monotonic()  # when a copy last became ready
-        self._end_s = time.monotonic() + _READY_S
+        self._deadline_s = time.monotonic() + _READY_TIMEOUT_S
 
     def run(self) -> tuple[dict[str, CopyEvidence], dict[str, CopyFailure]]:
         """Start the copies; return evidence and failures, both by the originals' names.
@@ -135,8 +137,8 @@ class CopyStarter:
                 if _measure_spare_memory() < 0:
                     raise NoMemoryForCopies("the machine ran short of memory")
                 if not run.is_hopeless:
-                    self._look(run)
-            if all(run.is_settled for run in self._runs) or time.monotonic() > self._end_s:
+                    self._poll(run)
+            if all(run.is_finished for run in self._runs) or time.monotonic() > self._deadline_s:
                 break
             time.sleep(0.3)
         verified_before = self._session.read_backup_state().verified_services
@@ -144,18 +146,18 @@ class CopyStarter:
         failures = {}
         for run in self._runs:
             if run.evidence is None:
-                failures[run.old.Name] = self._describe(run)
-            elif run.evidence.failed_check and name_service_of(run.old) in verified_before:
+                failures[run.old.Name] = self._describe_failure(run)
+            elif run.evidence.failed_check and derive_service_key(run.old) in verified_before:
                 run.reason = f"{run.evidence.detail}, but it worked in an earlier test"
-                failures[run.old.Name] = self._describe(run)
+                failures[run.old.Name] = self._describe_failure(run)
             else:
                 evidence[run.old.Name] = run.evidence
         return evidence, failures
 
-    def _look(self, run: _CopyRun) -> None:
+    def _poll(self, run: _CopyRun) -> None:
         """Poll a copy once: start it if due, record its exit, or check its readiness."""
         if not run.is_up:
-            wait_s = 2 ** (run.starts - 1) if run.most_starts > _STARTS and run.starts else 0
+            wait_s = 2 ** (run.starts - 1) if run.most_starts > _MAX_STARTS and run.starts else 0
             if run.starts < run.most_starts and time.monotonic() >= run.since_s + wait_s:
                 self._start(run)
             return
@@ -176,7 +178,7 @@ class CopyStarter:
             self._session.client.post(f"/containers/{run.name}/start")
             run.is_up = True
         except EngineError as error:
-            run.reason = explain(error)
+            run.reason = format_error(error)
         run.since_s = time.monotonic()
 
     def _check(self, run: _CopyRun, health: str) -> None:
@@ -186,19 +188,19 @@ class CopyStarter:
         """
         dump = read_labels(run.old.Request.Labels).get(BACKUP_DUMP, "")
         age_s = time.monotonic() - run.since_s
-        run.reason = f"not ready after {_READY_S:.0f} s: {health or 'starting'}"
-        if health == "unhealthy" and age_s > _EXCUSE_S:
-            failure = CopyFailure("", self._describe(run).lines)
-            if explain_excuse(run.old, failure, self._absent):
+        run.reason = f"not ready after {_READY_TIMEOUT_S:.0f} s: {health or 'starting'}"
+        if health == "unhealthy" and age_s > _UNHEALTHY_GRACE_S:
+            failure = CopyFailure("", self._describe_failure(run).lines)
+            if explain_inconclusive(run.old, failure, self._absent):
                 run.is_hopeless = True
                 run.reason = "unhealthy"
-        elif health == "healthy" or (not health and (dump or age_s > _STEADY_S)):
+        elif health == "healthy" or (not health and (dump or age_s > _MIN_UPTIME_S)):
             has_started = run.evidence is not None or not dump or self._try_dump(run, dump)
             if has_started:
                 run.evidence = self._collect_evidence(run, has_dump=bool(dump))
                 run.is_ready = not run.evidence.failed_check or self._is_overdue(run)
-        if run.is_ready and run.name not in self._were_ready:
-            self._were_ready.add(run.name)
+        if run.is_ready and run.name not in self._ever_ready:
+            self._ever_ready.add(run.name)
             self._last_ready_s = time.monotonic()
             for other in self._runs:
                 other.starts = min(other.starts, 1)  # it may have waited for this one
@@ -226,14 +228,15 @@ class CopyStarter:
         A dump under half the saved size fails permanently: the database started without its files.
         """
         session = self._session
-        began_s = time.monotonic()
+        started_s = time.monotonic()
         chunks = read_dump(session.client, run.name, dump, session.work, session.settings.max_dump)
         try:
             size_bytes = sum(map(len, session.steps.count(chunks, run.saved_bytes)))
         except (DumpFailed, EngineError) as error:  # it isn't ready, or has just exited
-            run.reason = f"not ready after {_READY_S:.0f} s: {explain(error)}"
+            run.reason = f"not ready after {_READY_TIMEOUT_S:.0f} s: {format_error(error)}"
             return False
-        self._end_s += time.monotonic() - began_s  # the other copies weren't polled meanwhile
+        # The other copies weren't polled meanwhile.
+        self._deadline_s += time.monotonic() - started_s
         if 2 * size_bytes < run.saved_bytes:
             run.is_hopeless = True
             run.reason = (
@@ -242,7 +245,7 @@ class CopyStarter:
             )
         return not run.is_hopeless
 
-    def _describe(self, run: _CopyRun) -> CopyFailure:
+    def _describe_failure(self, run: _CopyRun) -> CopyFailure:
         """Return the copy's failure, with the tail of its log and health check output."""
         state = self._session.read_state(run.name)
         query = [("stdout", "1"), ("stderr", "1"), ("tail", str(_LOG_LINES))]
@@ -252,14 +255,14 @@ class CopyStarter:
         lines = log.decode(errors="replace").splitlines()
         if state.Running and state.Health and state.Health.Log:
             lines += state.Health.Log[-1].Output.splitlines()[-3:]
-        shown = ["".join(filter(str.isprintable, line))[:200] for line in lines if line.strip()]
-        return CopyFailure(run.reason, shown, _has_knocked(state))
+        printable = ["".join(filter(str.isprintable, line))[:200] for line in lines if line.strip()]
+        return CopyFailure(run.reason, printable, _has_unroutable_traffic(state))
 
 
-def _has_knocked(state: StateView) -> bool:
+def _has_unroutable_traffic(state: StateView) -> bool:
     """Return whether a running copy keeps sending packets for which it has no route."""
     with suppress(OSError):
         lines = Path(f"/proc/{state.Pid}/net/snmp").read_text().splitlines()
         counts = dict(zip(lines[0].split(), lines[1].split(), strict=True))
-        return int(counts["OutNoRoutes"]) > _READY_S / 30  # a program may probe a few times
+        return int(counts["OutNoRoutes"]) > _READY_TIMEOUT_S / 30  # a program may probe a few times
     return False

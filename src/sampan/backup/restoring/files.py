@@ -11,11 +11,16 @@ from sampan.backup import placing, sqlite_logs
 from sampan.backup.layers import list_files
 from sampan.backup.model import BackupIndex, SavedTree, select_outermost
 from sampan.backup.output import send
-from sampan.backup.parents import make_parents, note_parents, resolve_saved, resolve_typed
-from sampan.backup.restoring.progress import RestoreProgress, name_item
+from sampan.backup.parents import (
+    create_parents,
+    record_parents,
+    resolve_saved_path,
+    resolve_user_path,
+)
+from sampan.backup.restoring.progress import RestoreProgress, make_item_name
 from sampan.backup.restoring.restored_paths import RestoredPaths
 from sampan.backup.scanning import scan_tree
-from sampan.backup.session import BackupSession, explain, locate_data
+from sampan.backup.session import BackupSession, fetch_engine_data, format_error
 from sampan.backup.staging import NotInBackup, fetch_trees
 from sampan.backup.stale_mounts import list_stale_mounts
 from sampan.backup.targets import SavedTarget, find_target
@@ -31,7 +36,7 @@ from sampan.volumes.snapshots import DATA, VolumeSnapshots, name_replaced
 from sampan.wire import codec
 from sampan.wire.volumes import VolumeCreate, VolumeView
 
-_CONFLICT = 409
+_HTTP_CONFLICT = 409
 
 
 class FileRestorer:
@@ -48,9 +53,9 @@ class FileRestorer:
         self._index = index
         self._request = request
         self._progress = progress
-        self._root = Path(locate_data(session.client).data_root)
+        self._data_root = Path(fetch_engine_data(session.client).data_root)
         self._claimed: set[str] = set()
-        self.verdicts: dict[str, bool] = {}
+        self.has_data_by_path: dict[str, bool] = {}
 
     def plan_trees(self, trees: Sequence[SavedTree]) -> list[RestoreItem]:
         """Return the volumes and host paths that `restore_trees` will write."""
@@ -59,7 +64,7 @@ class FileRestorer:
             with suppress(SampanError, OSError):  # `restore_trees` reports the failure
                 if tree.engine_file or self._is_done(tree):
                     continue
-                if self._is_wanted(tree):
+                if self._should_restore(tree):
                     items.append(self._plan_tree(tree))
                     continue
             items += self.plan_trees(select_outermost(list(map(tree.narrow, tree.inner))))
@@ -67,11 +72,11 @@ class FileRestorer:
 
     def _plan_tree(self, tree: SavedTree) -> RestoreItem:
         is_empty_volume = bool(tree.volume) and not self._request.replace
-        is_reserved = is_empty_volume and not self._is_used(self._locate(tree))
-        return RestoreItem(name_item(tree), is_reserved)
+        is_reserved = is_empty_volume and not self._is_in_use(self._locate(tree))
+        return RestoreItem(make_item_name(tree), is_reserved)
 
     def _is_done(self, tree: SavedTree) -> bool:
-        return self._progress.is_done(name_item(tree), self._locate(tree))
+        return self._progress.is_done(make_item_name(tree), self._locate(tree))
 
     def restore_trees(self, trees: Sequence[SavedTree]) -> None:
         """Restore the trees that have no data here, or all trees with `replace`.
@@ -80,94 +85,100 @@ class FileRestorer:
         records failures as session problems under the tree's title.
         """
         session = self._session
-        wanted = []
+        pending = []
         done = []
         with ExitStack() as claims:
             for tree in trees:
-                with session.attempt(tree.title):
+                with session.record_errors(tree.title):
                     if self._is_done(tree):
                         self._finish(tree, self._locate(tree))
                         done.append(tree)
-                    elif self._is_wanted(tree):
-                        claims.enter_context(self.be_alone([self._locate(tree)]))
-                        wanted.append(tree)
+                    elif self._should_restore(tree):
+                        claims.enter_context(self.claim_paths([self._locate(tree)]))
+                        pending.append(tree)
                     else:
                         send(text=f"Kept {tree.title}: it exists")
-            with session.attempt(*(tree.title for tree in wanted)):
-                places = self._fetch([(tree, self._locate(tree)) for tree in wanted])
-                for tree, place in zip(wanted, places, strict=True):
-                    with session.attempt(tree.title):
-                        self._put(tree, place)
+            with session.record_errors(*(tree.title for tree in pending)):
+                staged_paths = self._fetch([(tree, self._locate(tree)) for tree in pending])
+                for tree, staged in zip(pending, staged_paths, strict=True):
+                    with session.record_errors(tree.title):
+                        self._install(tree, staged)
         inner: list[SavedTree] = []
         for tree in trees:
             has_failed = tree.title in session.problems
-            self.verdicts[tree.path] = not (tree.flaw or has_failed)
-            if has_failed or tree not in wanted + done:
+            self.has_data_by_path[tree.path] = not (tree.flaw or has_failed)
+            if has_failed or tree not in pending + done:
                 inner += map(tree.narrow, tree.inner)
         if inner:
             self.restore_trees(select_outermost(inner))
 
-    def list_places(self) -> list[Path]:
+    def list_pending_targets(self) -> list[Path]:
         """Return the target paths of the trees not yet restored. Raises as `_locate` does."""
         return [self._locate(tree) for tree in self._index.trees if not self._is_done(tree)]
 
     @contextmanager
-    def be_alone(self, places: Sequence[Path]) -> Iterator[None]:
+    def claim_paths(self, targets: Sequence[Path]) -> Iterator[None]:
         """Hold exclusive access to the existing paths, so that no container can use them.
 
         Raises Conflict if one is in use. Adding what is missing replaces nothing, so it may happen
         while containers run.
         """
-        paths = [str(place) for place in places if os.path.lexists(place)]
+        paths = [str(target) for target in targets if os.path.lexists(target)]
         paths = [path for path in paths if not is_within(path, self._claimed)]
         if not paths:
             yield
             return
         try:
-            held = self._session.client.post_raw("/backups/alone", body=paths)
+            response = self._session.client.post_raw("/backups/alone", body=paths)
         except EngineError as error:
             hint = "stop them first, or restore a copy with --as NAME"
             raise Conflict(
-                explain(error), hint=hint if error.status == _CONFLICT else ""
+                format_error(error), hint=hint if error.status == _HTTP_CONFLICT else ""
             ) from error
-        answer = held.chunks()  # keep a reference: dropping it closes the request
-        with closing(held):
-            next(answer)
+        chunks = response.chunks()  # keep a reference: dropping it closes the request
+        with closing(response):
+            next(chunks)
             self._claimed.update(paths)
             try:
                 yield
             finally:
                 self._claimed.difference_update(paths)
 
-    def _is_wanted(self, tree: SavedTree) -> bool:
+    def _should_restore(self, tree: SavedTree) -> bool:
         """Return whether to restore the tree. Raises Conflict as `_should_keep` does."""
         target = self._locate(tree)
         if not target.exists() or self._can_replace(tree, target):
             return True
-        return not self._is_kept(tree, target)
+        return not self._should_keep(tree, target)
 
     def _can_replace(self, tree: SavedTree, target: Path) -> bool:
-        is_unfinished = os.path.lexists(target / placing.UNFINISHED)
-        return self._request.replace or is_unfinished or self._progress.is_reserved(name_item(tree))
+        is_unfinished = os.path.lexists(target / placing.UNFINISHED_MARKER)
+        return (
+            self._request.replace
+            or is_unfinished
+            or self._progress.is_reserved(make_item_name(tree))
+        )
 
-    def _is_kept(self, tree: SavedTree, target: Path) -> bool:
+    def _should_keep(self, tree: SavedTree, target: Path) -> bool:
         """Return whether the existing target is kept instead of restored.
 
         Raises Conflict if it has data but awaits a restore, or has under half of the saved data.
         """
-        here = scan_tree(str(target), tree.get_exclusions(target, placing.list_own_entries(target)))
-        if self._progress.is_pending(name_item(tree)):
-            if here.has_data:
+        scan = scan_tree(
+            str(target), tree.get_exclusions(target, placing.list_internal_entries(target))
+        )
+        if self._progress.is_pending(make_item_name(tree)):
+            if scan.has_data:
                 raise Conflict("it has other data, and hasn't been restored yet: use --replace")
             return False
-        if here.has_data:
-            is_less = 2 * here.entries < tree.entries or 2 * here.size_bytes < tree.size_bytes
+        if scan.has_data:
+            is_less = 2 * scan.entries < tree.entries or 2 * scan.size_bytes < tree.size_bytes
             if is_less and target.is_dir() and not tree.engine_file:
                 raise Conflict("it has less than half of the backup's data: use --replace")
             return True
-        if here.entries == 1 and target.is_dir() and not self._is_used(target):
+        if scan.entries == 1 and target.is_dir() and not self._is_in_use(target):
             return False  # an empty directory gets its owner and mode
-        return (here.entries, here.size_bytes) == self._measure(tree)
+        return (scan.entries, scan.size_bytes) == self._measure(tree)
 
     def _measure(self, tree: SavedTree) -> tuple[int, int]:
         """Return a saved tree's entries and bytes. A version 1 index doesn't have them."""
@@ -180,108 +191,111 @@ class FileRestorer:
     def _locate(self, tree: SavedTree) -> Path:
         """Return the tree's path on this host, with symlinks resolved.
 
-        Raises Conflict for a volume that mounts another disk, and LinkRefused.
+        Raises Conflict for a volume that mounts another disk, and UnsafeSymlink.
         """
         if tree.engine_file:
-            return (self._root / tree.engine_file).resolve()
+            return (self._data_root / tree.engine_file).resolve()
         if not tree.volume:
-            return resolve_saved(tree.path)
+            return resolve_saved_path(tree.path)
         volume_info = self._session.client.find(f"/volumes/{tree.volume}")
         volume = codec.convert(volume_info or {}, VolumeView)
         if find_folder(volume.Options) != "":
             raise Conflict(f"volume {tree.volume} is a mount of another disk", hint="use --as NAME")
-        return Path(volume.Mountpoint or self._root / "volumes" / tree.volume / DATA).resolve()
+        return Path(volume.Mountpoint or self._data_root / "volumes" / tree.volume / DATA).resolve()
 
-    def _is_used(self, target: Path) -> bool:
+    def _is_in_use(self, target: Path) -> bool:
         return bool(self._session.client.get("/backups/users", [("path", str(target))]))
 
-    def _fetch(self, wanted: Sequence[tuple[SavedTree, Path]]) -> list[Path]:
+    def _fetch(self, targets: Sequence[tuple[SavedTree, Path]]) -> list[Path]:
         """Fetch the trees to where no container can change them, and return their paths.
 
         Warns about trees that were incomplete or emptied, or whose disk isn't mounted.
         """
-        for tree, target in wanted:
-            self._warn_of_lacks(tree)
+        for tree, target in targets:
+            self._warn_if_incomplete(tree)
             disk = Path(tree.disk or "/")
             if target.is_relative_to(disk) and find_mount(disk).point != str(disk.resolve()):
                 send(warning=f"Warning: {tree.title} was on a disk at {disk}, which isn't mounted")
-        engine = locate_data(self._session.client)
-        reached = [
-            place
-            for place in list_mounted(engine, engine.users, is_written=True)
+        engine = fetch_engine_data(self._session.client)
+        writable = [
+            source
+            for source in list_mounted(engine, engine.users, is_written=True)
             # A claim blocks its writers.
-            if not any(is_within(path, [place]) for path in self._claimed)
+            if not any(is_within(path, [source]) for path in self._claimed)
         ]
-        return fetch_trees(self._session, wanted, reached)
+        return fetch_trees(self._session, targets, writable)
 
-    def _fetch_alone(self, saved: SavedTree, target: Path) -> Path:
+    def _fetch_single(self, saved: SavedTree, target: Path) -> Path:
         """Fetch a single file or directory for `target`, and return its staged path.
 
         For an SQLite database, raises Conflict if the target has a log, and records a problem if
         the backup has one.
         """
-        [place] = self._fetch([(saved, target)])
-        if sqlite_logs.is_database(place):
+        [staged] = self._fetch([(saved, target)])
+        if sqlite_logs.is_database(staged):
             sqlite_logs.check_no_log(target)
-            self._note_saved_log(saved, place, target)
-        return place
+            self._record_saved_log_problem(saved, staged, target)
+        return staged
 
-    def _note_saved_log(self, saved: SavedTree, file: Path, target: Path) -> None:
+    def _record_saved_log_problem(self, saved: SavedTree, file: Path, target: Path) -> None:
         """Record a problem if the `file` for `target` is an SQLite database with a saved log."""
         session = self._session
         if not sqlite_logs.is_database(file):
             return
-        if ending := sqlite_logs.find_saved_ending(session.restic, self._index, saved.path):
+        if suffix := sqlite_logs.find_saved_log_suffix(session.restic, self._index, saved.path):
             session.problems[self._request.target] = (
-                f"a part of this SQLite database is in {saved.path}{ending}: "
-                f"before you open it, restore that too, as {target}{ending}"
+                f"a part of this SQLite database is in {saved.path}{suffix}: "
+                f"before you open it, restore that too, as {target}{suffix}"
             )
 
-    def _warn_of_lacks(self, tree: SavedTree) -> None:
-        whole = self._index.find_tree(tree.path) or tree
+    def _warn_if_incomplete(self, tree: SavedTree) -> None:
+        outer = self._index.find_tree(tree.path) or tree
         if tree.flaw:
-            send(warning=f"Warning: {whole.title} wasn't saved completely: {tree.flaw}")
-        for part in (whole, *whole.inner):
+            send(warning=f"Warning: {outer.title} wasn't saved completely: {tree.flaw}")
+        for part in (outer, *outer.inner):
             name = part.volume or part.path
-            if name in self._index.emptied and (part is whole or tree.holds(part.path)):
+            if name in self._index.emptied and (part is outer or tree.contains(part.path)):
                 send(warning=f"Warning: {explain_emptied(name, self._index.emptied[name])}")
 
-    def _prepare(self, tree: SavedTree, place: Path) -> Path:
+    def _prepare(self, tree: SavedTree, staged: Path) -> Path:
         """Create a fetched tree's volume and parent directories, and return its target path."""
         target = self._locate(tree)
         index = self._index
         if tree.volume:
-            known = [volume for volume in index.definitions.Volumes if volume.Name == tree.volume]
-            volumes = known or [VolumeCreate(Name=tree.volume)]
-            self._session.create(EngineDefinitions(Volumes=volumes))
+            saved_volumes = [
+                volume for volume in index.definitions.Volumes if volume.Name == tree.volume
+            ]
+            volumes = saved_volumes or [VolumeCreate(Name=tree.volume)]
+            self._session.create_objects(EngineDefinitions(Volumes=volumes))
         elif index.version == 1:  # restic has restored the parents, unless the tree was cloned
-            root = place.parents[tree.stored.count("/") - 1]
-            note_parents(index.parents, str(target.parent), root)
-        make_parents(index.parents, str(target.parent))
+            root = staged.parents[tree.stored.count("/") - 1]
+            record_parents(index.parents, str(target.parent), root)
+        create_parents(index.parents, str(target.parent))
         return target
 
-    def _put(self, tree: SavedTree, place: Path) -> None:
+    def _install(self, tree: SavedTree, staged: Path) -> None:
         """Move a fetched tree into place, keep the replaced content, and mark the tree done.
 
         Raises Conflict if the target is in use or may not be replaced.
         """
         is_replaced = is_within(str(self._locate(tree)), self._claimed)
-        is_replaced = is_replaced or self._progress.is_reserved(name_item(tree))
-        target = self._prepare(tree, place)
-        with self.be_alone([target] if tree.volume else []):  # a new volume has its directory now
-            is_filled = tree.volume and not placing.is_empty(target)
+        is_replaced = is_replaced or self._progress.is_reserved(make_item_name(tree))
+        target = self._prepare(tree, staged)
+        # A new volume has its directory now.
+        with self.claim_paths([target] if tree.volume else []):
+            is_filled = tree.volume and not placing.is_empty_directory(target)
             if is_filled and not is_replaced:
-                raise placing.refuse_overwriting(tree.title)
+                raise placing.make_overwrite_error(tree.title)
             if not tree.engine_file:
-                self._progress.mark_staged(name_item(tree), place)
-            work = self._session.work
+                self._progress.mark_staged(make_item_name(tree), staged)
+            work_dir = self._session.work
             if is_filled and target.name == DATA and not target.is_mount():
-                placing.move_back(tree, self._swap_volume(tree, place, target), target)
-            elif kept := placing.put_tree(
-                work, place, target, replace=is_replaced or bool(tree.volume)
+                placing.preserve_excluded(tree, self._swap_volume(tree, staged, target), target)
+            elif replaced := placing.install_tree(
+                work_dir, staged, target, replace=is_replaced or bool(tree.volume)
             ):
-                placing.move_back(tree, kept, target)
-                self._tell_kept(kept)
+                placing.preserve_excluded(tree, replaced, target)
+                self._hide_and_report_replaced(replaced)
         self._finish(tree, target)
 
     def _finish(self, tree: SavedTree, target: Path) -> None:
@@ -290,40 +304,40 @@ class FileRestorer:
             self._progress.mark_done(tree, target)
         is_copy = tree.engine_file and str(target) != tree.path
         send(text=f"Restored {tree.title} as {target}" if is_copy else f"Restored {tree.title}")
-        self._check_seen(target)
+        self._record_stale_mounts(target)
 
-    def _check_seen(self, target: Path) -> None:
+    def _record_stale_mounts(self, target: Path) -> None:
         """Record a problem for each running container that still mounts the replaced data."""
-        for stale in list_stale_mounts(locate_data(self._session.client), [str(target)]):
+        for stale in list_stale_mounts(fetch_engine_data(self._session.client), [str(target)]):
             self._session.problems[f"container {stale.container}"] = f"{stale.reason}: restart it"
 
-    def _tell_kept(self, kept: Path) -> None:
+    def _hide_and_report_replaced(self, replaced: Path) -> None:
         """Move replaced content out of containers' reach if possible, and report its location."""
-        kept = placing.hide_kept(self._session, kept, self._list_mounted())
-        send(text=f"Kept its previous content as {kept}")
+        replaced = placing.hide_replaced(self._session, replaced, self._list_mounted())
+        send(text=f"Kept its previous content as {replaced}")
 
     def _list_mounted(self, *, is_written: bool = False) -> list[str]:
         """Return the paths that containers mount, on this engine or in the backup."""
-        engine = locate_data(self._session.client)
-        places = list_mounted(engine, engine.users, is_written=is_written)
+        engine = fetch_engine_data(self._session.client)
+        paths = list_mounted(engine, engine.users, is_written=is_written)
         for container in self._index.definitions.Containers:
             mounts = [mount for mount in container.Mounts if mount.RW or not is_written]
             trees = [self._index.find_tree(mount.Source) for mount in mounts if mount.Source]
-            places += [tree.path for tree in trees if tree]
-        return places
+            paths += [tree.path for tree in trees if tree]
+        return paths
 
-    def _swap_volume(self, tree: SavedTree, place: Path, target: Path) -> Path:
+    def _swap_volume(self, tree: SavedTree, staged: Path, target: Path) -> Path:
         """Swap fetched files into a volume; return the path of the previous data's snapshot."""
         snapshots = VolumeSnapshots(LocalVolume(tree.volume, "local", target, 0))
         name = name_replaced()
-        draft = place.with_name(name)
+        draft = staged.with_name(name)
         draft.mkdir(0o700)
-        place.rename(draft / DATA)
+        staged.rename(draft / DATA)
         snapshots.add(name, draft)
-        folder = snapshots.get(name).folder
-        snapshots.exchange(folder)
+        directory = snapshots.get(name).folder
+        snapshots.exchange(directory)
         send(text=f"Kept the previous content of {tree.title} as its snapshot {name}")
-        return folder / DATA
+        return directory / DATA
 
     def restore_target(self) -> None:
         """Restore the requested volume, file or directory. Raises NotFound and Conflict."""
@@ -336,26 +350,26 @@ class FileRestorer:
             elif saved.parts:
                 self._restore_part(tree, saved)
             else:
-                self._restore_whole(tree, saved.tree, request.rename or request.target)
+                self._restore_tree(tree, saved.tree, request.rename or request.target)
         except NotInBackup:
             raise NotInBackup(request.target) from None
 
-    def _restore_whole(self, tree: SavedTree, saved: SavedTree, name: str) -> None:
+    def _restore_tree(self, tree: SavedTree, saved: SavedTree, name: str) -> None:
         """Restore the `saved` tree to the location of `tree`; `name` is used in errors.
 
         Raises Conflict if the target is in use, or has data that may not be replaced.
         """
         target = self._locate(tree)
         if self._is_done(tree):
-            self._note_saved_log(saved, target, target)
+            self._record_saved_log_problem(saved, target, target)
             self._finish(tree, target)
         else:
             has_data = os.path.lexists(target) and scan_tree(str(target)).has_data
             if has_data and not self._can_replace(tree, target):
-                raise placing.refuse_overwriting(name)
-            with self.be_alone([target]):
+                raise placing.make_overwrite_error(name)
+            with self.claim_paths([target]):
                 self._progress.plan([self._plan_tree(tree)])
-                self._put(tree, self._fetch_alone(saved, target))
+                self._install(tree, self._fetch_single(saved, target))
 
     def _restore_to_path(self, saved: SavedTarget) -> None:
         """Restore to the path of `--as`, or into it if it is a directory, as `cp` does.
@@ -365,70 +379,74 @@ class FileRestorer:
         """
         part = saved.narrow()
         name = saved.parts[-1] if saved.parts else part.volume or Path(part.path).name
-        given = resolve_typed(self._request.rename, self._list_mounted(is_written=True))
+        requested = resolve_user_path(self._request.rename, self._list_mounted(is_written=True))
         has_slash = self._request.rename.endswith("/")
-        copies = RestoredPaths(self._root)
+        copies = RestoredPaths(self._data_root)
         if self._progress.resumed:  # the earlier attempt may have created or filled the directory
             [target] = map(Path, self._progress.resumed)
-        elif not given.is_dir():
-            target = given / name if has_slash else given
-        elif not self._is_folder(part):
-            target = given / name
-        elif self._has_nothing(given) or copies.is_copy(given, part.path):
-            target = given
+        elif not requested.is_dir():
+            target = requested / name if has_slash else requested
+        elif not self._is_saved_directory(part):
+            target = requested / name
+        elif self._is_effectively_empty(requested) or copies.is_copy(requested, part.path):
+            target = requested
         else:
-            target = given / name
+            target = requested / name
             if self._request.replace and not has_slash and not os.path.lexists(target):
                 raise Conflict(
-                    f"{given} has other content: --replace could mean {given} or {target}",
-                    hint=f"to replace {given}, move it away first; for {target}, use --as {given}/",
+                    f"{requested} has other content: --replace could mean {requested} or {target}",
+                    hint=f"to replace {requested}, move it away first; for {target}, use --as {requested}/",
                 )
         tree = replace(part, path=str(target), volume="", engine_file="")
-        self._restore_whole(tree, part, str(target))
-        if target == given and target.is_dir():
+        self._restore_tree(tree, part, str(target))
+        if target == requested and target.is_dir():
             copies.add(target, part.path)
 
-    def _has_nothing(self, folder: Path) -> bool:
-        own = placing.list_own_entries(folder)
-        return folder.is_dir() and all(str(entry) in own for entry in folder.iterdir())
+    def _is_effectively_empty(self, directory: Path) -> bool:
+        internal = placing.list_internal_entries(directory)
+        return directory.is_dir() and all(str(entry) in internal for entry in directory.iterdir())
 
-    def _is_folder(self, tree: SavedTree) -> bool:
+    def _is_saved_directory(self, tree: SavedTree) -> bool:
         files = list_files(self._session.restic, tree)
         return any(not file.path and file.type == "dir" for file in files)
 
     def _restore_part(self, tree: SavedTree, saved: SavedTarget) -> None:
         """Restore a file or directory in `tree`, together with its missing parent directories."""
         request = self._request
-        *folders, name = saved.parts
-        target = resolve_saved(str(self._locate(tree).joinpath(*folders))) / name
+        *directories, name = saved.parts
+        target = resolve_saved_path(str(self._locate(tree).joinpath(*directories))) / name
         top = target
-        if self._progress.is_done(name_item(tree, saved.parts), target):
-            self._note_saved_log(saved.narrow(), target, target)
+        if self._progress.is_done(make_item_name(tree, saved.parts), target):
+            self._record_saved_log_problem(saved.narrow(), target, target)
         else:
-            top = self._put_part(tree, saved, target)
+            top = self._install_part(tree, saved, target)
         self._progress.mark_done(tree, target, saved.parts)
         send(text=f"Restored {'/'.join(saved.parts)} in {tree.title}")
-        self._check_seen(top)
+        self._record_stale_mounts(top)
         if request.rename and "." in request.rename:
             send(warning=f"To get a file instead of a volume, write --as ./{request.rename}")
 
-    def _put_part(self, tree: SavedTree, saved: SavedTarget, target: Path) -> Path:
+    def _install_part(self, tree: SavedTree, saved: SavedTarget, target: Path) -> Path:
         """Fetch a file or directory and move it to `target`; return the topmost new path."""
         request = self._request
-        name = name_item(tree, saved.parts)
+        name = make_item_name(tree, saved.parts)
         if os.path.lexists(target) and not request.replace:
-            raise placing.refuse_overwriting(request.rename or request.target)
-        with self.be_alone([target]):
+            raise placing.make_overwrite_error(request.rename or request.target)
+        with self.claim_paths([target]):
             is_replaced = is_within(str(target), self._claimed)
             self._progress.plan([RestoreItem(name)])
-            place = self._fetch_alone(saved.narrow(), target)
-            fetched = place.parents[len(saved.parts) - 1]
+            staged = self._fetch_single(saved.narrow(), target)
+            fetched = staged.parents[len(saved.parts) - 1]
             root = self._prepare(tree, fetched)
             parts = placing.shorten_to_missing(root, saved.parts)
             source = fetched.joinpath(*parts)
-            self._progress.mark_staged(name, place)
-            work = self._session.work
-            if kept := placing.put_tree(work, source, root.joinpath(*parts), replace=is_replaced):
-                placing.move_back(tree, kept, root.joinpath(*parts), "/".join(["", *parts]))
-                self._tell_kept(kept)
+            self._progress.mark_staged(name, staged)
+            work_dir = self._session.work
+            if replaced := placing.install_tree(
+                work_dir, source, root.joinpath(*parts), replace=is_replaced
+            ):
+                placing.preserve_excluded(
+                    tree, replaced, root.joinpath(*parts), "/".join(["", *parts])
+                )
+                self._hide_and_report_replaced(replaced)
         return root.joinpath(*parts)

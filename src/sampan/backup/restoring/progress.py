@@ -11,14 +11,14 @@ from pathlib import Path
 import msgspec
 
 from sampan.backup.model import SavedTree
-from sampan.backup.placing import UNFINISHED
+from sampan.backup.placing import UNFINISHED_MARKER
 from sampan.backup.session import BackupSession
 from sampan.engine.backups.restore_record import RestoreItem, RestorePlan, StagedItem
 from sampan.engine.backups.sources import is_within
 from sampan.linux.sync import sync_folder
 
 
-def name_item(tree: SavedTree, parts: Sequence[str] = ()) -> str:
+def make_item_name(tree: SavedTree, parts: Sequence[str] = ()) -> str:
     """Return the name under which a tree, or the path `parts` in it, is recorded."""
     return "/".join([tree.volume or tree.path, *parts])
 
@@ -41,7 +41,7 @@ class RestoreProgress:
         if item.is_done or self._is_replacing:
             return item.is_done
         is_moved = target.lstat().st_mtime_ns == item.staged_mtime_ns
-        return is_moved and not os.path.lexists(target / UNFINISHED)
+        return is_moved and not os.path.lexists(target / UNFINISHED_MARKER)
 
     def is_pending(self, name: str) -> bool:
         """Return whether this restore, or an unfinished earlier one, plans to write the item."""
@@ -69,11 +69,11 @@ class RestoreProgress:
 
     def mark_done(self, tree: SavedTree, target: Path, parts: Sequence[str] = ()) -> None:
         """Make the data at `target` durable, and mark it and the pending data in it as restored."""
-        name = name_item(tree, parts)
+        name = make_item_name(tree, parts)
         inside = [
             pending
             for pending in self._list_pending()
-            if is_within(pending, [name]) and (tree.volume or tree.holds(pending))
+            if is_within(pending, [name]) and (tree.volume or tree.contains(pending))
         ]
         sync_folder(target if os.path.ismount(target) and target.is_dir() else target.parent)
         self._post("done", [name, *inside])

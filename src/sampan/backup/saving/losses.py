@@ -21,10 +21,10 @@ from sampan.engine.backups.sources import ELSEWHERE, MISSING, DataSource, Engine
 from sampan.linux.mountinfo import find_mount
 from sampan.linux.mounts import list_mounts_below
 
-_WITHOUT_DATA = frozenset({"autofs", "overlay", "nsfs", "proc", "sysfs", "devtmpfs", "squashfs"})
+_VIRTUAL_FSTYPES = frozenset({"autofs", "overlay", "nsfs", "proc", "sysfs", "devtmpfs", "squashfs"})
 
 
-class KnownPlace(Struct, frozen=True):
+class SourceRecord(Struct, frozen=True):
     """A source as of the last `backup` that has its content. `disks` are mount points.
 
     `is_passing`: only `--rm` containers used it. `is_dropped`: no container uses it any more.
@@ -38,29 +38,29 @@ class KnownPlace(Struct, frozen=True):
     is_dropped: bool = False
 
 
-class KnownPlaces:
+class SourceHistory:
     """The sources of earlier backups by name, except those that the user has `confirmed`."""
 
     def __init__(
         self,
-        folder: Path,
+        directory: Path,
         engine: EngineData,
         sources: Sequence[DataSource],
-        settled: Collection[str],
+        confirmed: Collection[str],
     ) -> None:
-        self._file = folder / "places.json"
-        self._known = read_record(self._file, dict[str, KnownPlace])
-        self._listed = {source.path for source in sources}
-        self._passing = {user.name for user in engine.users if user.is_passing}
+        self._file = directory / "places.json"
+        self._records = read_record(self._file, dict[str, SourceRecord])
+        self._source_paths = {source.path for source in sources}
+        self._ephemeral_users = {user.name for user in engine.users if user.is_passing}
         self._sources = [
             source for source in sources if source.left_out in {"", MISSING, ELSEWHERE}
         ]
-        paths = [os.path.realpath(name) for name in settled if name.startswith("/")]
+        paths = [os.path.realpath(name) for name in confirmed if name.startswith("/")]
         for source in self._sources:
-            known = self._known.get(source.name)
-            is_named = source.name in settled or is_within(source.path, paths)
-            if known and (is_named or set(known.disks) & set(paths)):
-                del self._known[source.name]
+            record = self._records.get(source.name)
+            is_named = source.name in confirmed or is_within(source.path, paths)
+            if record and (is_named or set(record.disks) & set(paths)):
+                del self._records[source.name]
 
     def find_lost(self, engine: EngineData) -> dict[str, str]:
         """Map each source whose path no longer leads to its data to the reason.
@@ -70,8 +70,8 @@ class KnownPlaces:
         mounted = _list_disks(list_mounts_below(Path("/")), self._list_known_disks())
         lost = {}
         for source in self._sources:
-            known = self._known.get(source.name)
-            for disk in known.disks if known else ():
+            record = self._records.get(source.name)
+            for disk in record.disks if record else ():
                 if disk not in mounted and not is_within(disk, source.excluded):
                     lost[source.name] = (
                         f"the disk at {disk} isn't mounted: mount it, or accept that with "
@@ -79,8 +79,10 @@ class KnownPlaces:
                     )
         for stale in list_stale_mounts(engine, [source.path for source in self._sources]):
             for source in self._sources if stale.holds_data else ():
-                is_own = stale.container in source.users and is_within(stale.path, [source.path])
-                if is_own and not is_within(stale.path, source.excluded):
+                uses_source = stale.container in source.users and is_within(
+                    stale.path, [source.path]
+                )
+                if uses_source and not is_within(stale.path, source.excluded):
                     lost[source.name] = (
                         f"{stale.reason}: copy its data out of the container, and restart "
                         "the container"
@@ -97,70 +99,74 @@ class KnownPlaces:
         checkout.
         """
         mounted = _list_disks(list_mounts_below(Path("/")), self._list_known_disks())
-        left_out = [os.path.realpath(name) for name in excluded if name.startswith("/")]
+        excluded_paths = [os.path.realpath(name) for name in excluded if name.startswith("/")]
         gone = {source.path for source in self._sources if source.left_out == ELSEWHERE}
-        used = self._listed - gone
+        used = self._source_paths - gone
         dropped = {}
-        for path, known in self._known.items():
-            if path[0] != "/" or path in used or is_within(path, left_out):
+        for path, record in self._records.items():
+            if path[0] != "/" or path in used or is_within(path, excluded_paths):
                 continue
-            is_kept = known.has_data and not known.is_passing and known.backup in backups
-            is_missed = known.is_dropped or os.path.lexists(path) or set(known.disks) - mounted
-            is_saved = any(tree.holds(path) for tree in trees)
-            if is_kept and (is_missed or path in gone) and not is_saved:
-                dropped[path] = known.backup
+            is_retained = record.has_data and not record.is_passing and record.backup in backups
+            is_missed = record.is_dropped or os.path.lexists(path) or set(record.disks) - mounted
+            is_saved = any(tree.contains(path) for tree in trees)
+            if is_retained and (is_missed or path in gone) and not is_saved:
+                dropped[path] = record.backup
         return dropped
 
     def _list_known_disks(self) -> set[str]:
-        return {disk for known in self._known.values() for disk in known.disks}
+        return {disk for record in self._records.values() for disk in record.disks}
 
     def find_emptied(self, trees: Sequence[SavedTree], backups: Collection[str]) -> dict[str, str]:
         """Map each source that has lost 90% of its files to the backup that still has them."""
-        by_path = _map_trees(trees)
+        by_path = _index_trees_by_path(trees)
         emptied = {}
         for source in self._sources:
-            known = self._known.get(source.name)
+            record = self._records.get(source.name)
             tree = by_path.get(source.path)
-            if not known or not known.has_data or known.backup not in backups:
+            if not record or not record.has_data or record.backup not in backups:
                 continue
-            is_less = tree and (not tree.has_data or 10 * tree.entries < known.entries)
+            is_less = tree and (not tree.has_data or 10 * tree.entries < record.entries)
             if is_less or source.left_out == MISSING:
-                emptied[source.name] = known.backup
+                emptied[source.name] = record.backup
         return emptied
 
     def store(
         self,
         trees: Sequence[SavedTree],
         backup: str,
-        lacking: Collection[str],
+        incomplete: Collection[str],
         dropped: Collection[str],
     ) -> None:
         """Write a new backup's sources to places.json; `incomplete` ones keep their record."""
-        by_path = _map_trees(trees)
-        points = list_mounts_below(Path("/"))
+        by_path = _index_trees_by_path(trees)
+        mount_points = list_mounts_below(Path("/"))
         for source in self._sources:
             tree = by_path.get(source.path)
-            if tree and source.name not in lacking:
-                around = [point for point in points if is_within(tree.path, [point])]
-                above = max(around, key=len, default="/")
-                near = {above, *filter(tree.holds, points)} - {"/"}
-                disks = sorted(_list_disks(points, near))
-                is_passing = bool(source.users) and source.users <= self._passing
-                known = KnownPlace(disks, tree.entries, bool(tree.has_data), backup, is_passing)
-                self._known[source.name] = known
+            if tree and source.name not in incomplete:
+                enclosing = [point for point in mount_points if is_within(tree.path, [point])]
+                own_mount = max(enclosing, key=len, default="/")
+                relevant = {own_mount, *filter(tree.contains, mount_points)} - {"/"}
+                disks = sorted(_list_disks(mount_points, relevant))
+                is_ephemeral = bool(source.users) and source.users <= self._ephemeral_users
+                record = SourceRecord(
+                    disks, tree.entries, bool(tree.has_data), backup, is_ephemeral
+                )
+                self._records[source.name] = record
         names = {source.name for source in self._sources}
         # Retain records with disks: a project may return after `down` while its disk isn't mounted.
-        kept = {name: known for name, known in self._known.items() if name in names or known.disks}
+        records = {
+            name: record for name, record in self._records.items() if name in names or record.disks
+        }
         unused = set(dropped) - names
-        kept |= {path: replace(self._known[path], is_dropped=True) for path in unused}
-        write_record(self._file, kept)
+        records |= {path: replace(self._records[path], is_dropped=True) for path in unused}
+        write_record(self._file, records)
 
 
-def _map_trees(trees: Sequence[SavedTree]) -> dict[str, SavedTree]:
+def _index_trees_by_path(trees: Sequence[SavedTree]) -> dict[str, SavedTree]:
     return {part.path: part for tree in trees for part in (*tree.inner, tree)}
 
 
-def _list_disks(points: Collection[str], wanted: set[str]) -> set[str]:
+def _list_disks(mount_points: Collection[str], candidates: set[str]) -> set[str]:
     """Return the `candidates` at which a file system with data is mounted."""
-    mounted = wanted.intersection(points)
-    return {point for point in mounted if find_mount(Path(point)).fstype not in _WITHOUT_DATA}
+    mounted = candidates.intersection(mount_points)
+    return {point for point in mounted if find_mount(Path(point)).fstype not in _VIRTUAL_FSTYPES}

@@ -29,7 +29,7 @@ class WriterPause(Struct, frozen=True):
     limit: str
     end_s: float
 
-    def watch(self) -> None:
+    def check_deadline(self) -> None:
         """Raise Unavailable if containers are paused and the time limit has passed."""
         if self.has_writers and time.monotonic() > self.end_s:
             raise Unavailable(f"it wasn't read within a pause of {self.limit} (--max-pause)")
@@ -45,20 +45,20 @@ def pause_writers(session: BackupSession, group: SavedGroup) -> Iterator[WriterP
     limit = session.settings.max_pause
     paths = [tree.path for tree in group.trees]
     request = PauseRequest(secrets.token_hex(8), paths, parse_duration_ns(limit) / 1e9)
-    held = session.client.post_raw("/backups/pause", body=msgspec.to_builtins(request))
-    answer = held.chunks()  # keep a reference: dropping it closes the request
-    with closing(held):
-        pids = msgspec.json.decode(next(answer), type=list[int])
-        began = time.monotonic()
-        pause = WriterPause(bool(pids), limit, began + request.limit_s)
+    response = session.client.post_raw("/backups/pause", body=msgspec.to_builtins(request))
+    chunks = response.chunks()  # keep a reference: dropping it closes the request
+    with closing(response):
+        pids = msgspec.json.decode(next(chunks), type=list[int])
+        started_s = time.monotonic()
+        pause = WriterPause(bool(pids), limit, started_s + request.limit_s)
         touch_mapped_files(pids, paths)
         yield pause
         touch_mapped_files(pids, paths)
-        pause.watch()
-        if broken := session.client.get(f"/backups/pause/{request.name}"):
-            raise Unavailable(broken)
+        pause.check_deadline()
+        if failure := session.client.get(f"/backups/pause/{request.name}"):
+            raise Unavailable(failure)
     if pids:
-        send(text=f"Paused {group.name} for {time.monotonic() - began:.1f} s")
+        send(text=f"Paused {group.name} for {time.monotonic() - started_s:.1f} s")
 
 
 def touch_mapped_files(pids: Sequence[int], paths: Sequence[str]) -> None:
@@ -66,21 +66,21 @@ def touch_mapped_files(pids: Sequence[int], paths: Sequence[str]) -> None:
 
     The kernel updates the mtime only on a page's first change, so restic would skip these files.
     """
-    spaces = set()
+    namespaces = set()
     devices = {path.stat().st_dev for path in map(Path, paths) if path.exists()}
     for pid in pids:
         with suppress(OSError):  # it has exited
-            spaces.add(Path(f"/proc/{pid}/ns/mnt").readlink())
+            namespaces.add(Path(f"/proc/{pid}/ns/mnt").readlink())
     for process in Path("/proc").glob("[0-9]*"):
         with suppress(OSError):
-            if (process / "ns/mnt").readlink() not in spaces:
+            if (process / "ns/mnt").readlink() not in namespaces:
                 continue
             for line in (process / "maps").read_text(errors="replace").splitlines():
-                span, access = line.split()[:2]
+                address_range, permissions = line.split()[:2]
                 file = (
                     process
                     / "map_files"
-                    / "-".join(address.lstrip("0") for address in span.split("-"))
+                    / "-".join(address.lstrip("0") for address in address_range.split("-"))
                 )
-                if access[1::2] == "ws" and file.stat().st_dev in devices:
+                if permissions[1::2] == "ws" and file.stat().st_dev in devices:
                     os.utime(file)

@@ -3,11 +3,11 @@
 from collections.abc import Collection
 from pathlib import Path
 
-from sampan.backup.groups import measure_source, warn_of_gaps
+from sampan.backup.groups import measure_source, warn_about_omissions
 from sampan.backup.model import SavedTree
 from sampan.backup.output import send
-from sampan.backup.saving.changes import FirstScan, is_cloned, measure_spare
-from sampan.backup.saving.losses import KnownPlaces
+from sampan.backup.saving.changes import FirstScan, can_reflink, measure_spare_bytes
+from sampan.backup.saving.losses import SourceHistory
 from sampan.backup.server import plan_engine_files
 from sampan.client.api import Client
 from sampan.engine.backups.model import BackupSettings
@@ -24,30 +24,34 @@ def list_plan(
     client: Client,
     engine: EngineData,
     settings: BackupSettings,
-    folder: Path,
-    settled: Collection[str],
+    directory: Path,
+    confirmed: Collection[str],
 ) -> list[dict[str, object]]:
-    """Return a row for each source, and send the warnings. `folder` is the backup directory."""
+    """Return a row for each source, and send the warnings. `directory` is the backup directory."""
     sources = list_sources(engine, settings)
     running = [user for user in engine.users if user.is_running]
     measured = []
     for source in sources:
-        first = FirstScan()
+        first_scan = FirstScan()
         is_measured = not source.lack and source.left_out in {"", EXCLUDED}
-        tree = measure_source(source, is_whole=True, note=first.note) if is_measured else None
+        tree = (
+            measure_source(source, full_scan=True, on_entry=first_scan.record_entry)
+            if is_measured
+            else None
+        )
         measured.append((source, tree))
         if tree and not source.left_out and any(user.writes_to(tree.path) for user in running):
-            _warn_of_pause(tree, sum(first.busy.values()), folder)
-    lost = KnownPlaces(folder, engine, sources, settled).find_lost(engine)
-    own = plan_engine_files(engine)
-    measured += [(DataSource(path=tree.path, users={"the engine"}), tree) for tree in own]
-    warn_of_gaps(client, engine, sources, own)
+            _warn_about_long_pause(tree, sum(first_scan.busy.values()), directory)
+    lost = SourceHistory(directory, engine, sources, confirmed).find_lost(engine)
+    engine_trees = plan_engine_files(engine)
+    measured += [(DataSource(path=tree.path, users={"the engine"}), tree) for tree in engine_trees]
+    warn_about_omissions(client, engine, sources, engine_trees)
     return [_make_row(source, tree, lost.get(source.name, "")) for source, tree in measured]
 
 
-def _warn_of_pause(tree: SavedTree, busy_bytes: int, folder: Path) -> None:
-    spare_bytes = max(measure_spare(folder), 0)
-    if busy_bytes >= spare_bytes and not is_cloned(tree, folder):
+def _warn_about_long_pause(tree: SavedTree, busy_bytes: int, directory: Path) -> None:
+    spare_bytes = max(measure_spare_bytes(directory), 0)
+    if busy_bytes >= spare_bytes and not can_reflink(tree, directory):
         send(
             warning=f"Warning: the changes of {tree.title} would be read during its pause, which "
             f"is then longer: a copy needs {human_size(busy_bytes)}, and the data root can spare "

@@ -17,20 +17,20 @@ from functools import partial
 
 from sampan.backup.model import SavedChanges, SavedGroup, SavedTree
 from sampan.backup.output import send
-from sampan.backup.restic import ResticReading, escape_path
-from sampan.backup.saving.changes import ChangeCopy, FirstScan, is_cloned, measure_spare
+from sampan.backup.restic import ResticBackupResult, escape_path
+from sampan.backup.saving.changes import ChangeCopy, FirstScan, can_reflink, measure_spare_bytes
 from sampan.backup.saving.pausing import WriterPause
 from sampan.backup.scanning import rescan
-from sampan.backup.session import BackupSession, explain
-from sampan.backup.staging import NoRoomForFiles
+from sampan.backup.session import BackupSession, format_error
+from sampan.backup.staging import InsufficientDiskSpace
 from sampan.errors import Cancelled, SampanError
 from sampan.volumes.folders import remove_folder
 
-_LARGE_BYTES = 1 << 24  # a busy file of this size is read only once: from its copy
-_MOST_SKIPPED = 200  # each is a command-line argument of restic
-_PATIENCE_S = 10.0  # for a restic that makes no progress in a pause
+_LARGE_FILE_BYTES = 1 << 24  # a busy file of this size is read only once: from its copy
+_MAX_SKIPPED_FILES = 200  # each is a command-line argument of restic
+_STALL_TIMEOUT_S = 10.0  # for a restic that makes no progress in a pause
 
-Pause = Callable[[SavedGroup], AbstractContextManager[WriterPause]]
+PauseFactory = Callable[[SavedGroup], AbstractContextManager[WriterPause]]
 
 
 class TreeReader:
@@ -43,19 +43,19 @@ class TreeReader:
     def __init__(
         self,
         session: BackupSession,
-        first: FirstScan,
-        pause: Pause,
+        first_scan: FirstScan,
+        pause: PauseFactory,
         *,
         written: Collection[str],
         running: Collection[str],
     ) -> None:
         self._session = session
-        self._first = first
+        self._first_scan = first_scan
         self._pause = pause
         self._written = written
         self._running = running
-        self._reading = ResticReading()
-        self._ahead: dict[SavedTree, ChangeCopy] = {}  # begun during the first pass
+        self._first_pass = ResticBackupResult()
+        self._precopies: dict[SavedTree, ChangeCopy] = {}  # begun during the first pass
         self._copies: list[ChangeCopy] = []  # finished, and not read yet
         self.parts: set[str] = set()
 
@@ -68,47 +68,53 @@ class TreeReader:
         options = ["--tag=sampan=files", *([f"--parent={parent}"] if parent else [])]
         skipped = self._choose_skipped(trees)
         # A first backup takes long, and may need the disk space for its repository.
-        with self._copy_ahead(skipped if parent else {}):
-            self._reading = self._read(trees, options, skipped=skipped)
+        with self._precopy(skipped if parent else {}):
+            self._first_pass = self._save_directly(trees, options, skipped=skipped)
         for group in groups:
-            due = [tree for tree in group.trees if tree.snapshot and self._is_due(tree)]
+            changed = [
+                tree for tree in group.trees if tree.snapshot and self._needs_second_pass(tree)
+            ]
             try:
-                if due:
-                    self._save_moment(group, due)
+                if changed:
+                    self._capture_consistent_state(group, changed)
             except (SampanError, OSError) as error:
-                for tree in due:
-                    tree.flaw = explain(error)
-        self._read_copies()
+                for tree in changed:
+                    tree.flaw = format_error(error)
+        self._save_copies()
         for group in groups:
             group.trees = [tree for tree in group.trees if tree.entries and tree.snapshot]
 
     def _choose_skipped(self, trees: list[SavedTree]) -> dict[str, SavedTree]:
         """Map the large files that will change again to their trees, as far as their copies fit."""
-        work = self._session.work
-        spare_bytes = measure_spare(work) // 2  # the rest is for unforeseen changes
+        work_dir = self._session.work
+        spare_bytes = measure_spare_bytes(work_dir) // 2  # the rest is for unforeseen changes
         skipped: dict[str, SavedTree] = {}
         for tree in trees:
-            busy = self._first.select_busy(tree, _LARGE_BYTES) if tree.path in self._running else {}
+            busy = (
+                self._first_scan.select_busy(tree, _LARGE_FILE_BYTES)
+                if tree.path in self._running
+                else {}
+            )
             busy.pop(tree.path, None)
-            needed_bytes = 0 if not busy or is_cloned(tree, work) else sum(busy.values())
+            needed_bytes = 0 if not busy or can_reflink(tree, work_dir) else sum(busy.values())
             if needed_bytes <= max(spare_bytes, 0):
                 spare_bytes -= needed_bytes
                 skipped |= dict.fromkeys(busy, tree)
-        return dict(list(skipped.items())[:_MOST_SKIPPED])
+        return dict(list(skipped.items())[:_MAX_SKIPPED_FILES])
 
     @contextmanager
-    def _copy_ahead(self, files: Mapping[str, SavedTree]) -> Iterator[None]:
+    def _precopy(self, files: Mapping[str, SavedTree]) -> Iterator[None]:
         """Copy files in a thread during the block, and wait for the rest unless the block fails."""
         has_failed = threading.Event()
 
-        def watch() -> None:
+        def check_abort() -> None:
             if has_failed.is_set():
                 raise Cancelled("the backup has failed")
 
-        self._ahead = {tree: self._take_copy(tree) for tree in set(files.values())}
+        self._precopies = {tree: self._take_copy(tree) for tree in set(files.values())}
         with ThreadPoolExecutor(1) as pool:
             for path, tree in files.items():
-                pool.submit(self._ahead[tree].copy_ahead, path, watch)
+                pool.submit(self._precopies[tree].precopy, path, check_abort)
             try:
                 yield
             except BaseException:
@@ -117,33 +123,35 @@ class TreeReader:
 
     def _take_copy(self, tree: SavedTree) -> ChangeCopy:
         """Remove and return the tree's pre-copy, or else create a new copy."""
-        if tree in self._ahead:
-            return self._ahead.pop(tree)
+        if tree in self._precopies:
+            return self._precopies.pop(tree)
         name = hash_text(tree.title + tree.engine_file)
-        return ChangeCopy(tree, self._session.work / "changes" / name, self._first)
+        return ChangeCopy(tree, self._session.work / "changes" / name, self._first_scan)
 
-    def _is_due(self, tree: SavedTree) -> bool:
+    def _needs_second_pass(self, tree: SavedTree) -> bool:
         """Return whether the tree may differ from the first pass. May rescan and update it."""
-        is_short = not tree.flaw and self._reading.entries[tree.stored] != tree.entries
-        return tree.path in self._written or is_short or rescan(tree)
+        has_missing_entries = (
+            not tree.flaw and self._first_pass.entries[tree.stored] != tree.entries
+        )
+        return tree.path in self._written or has_missing_entries or rescan(tree)
 
-    def _save_moment(self, group: SavedGroup, trees: list[SavedTree]) -> None:
+    def _capture_consistent_state(self, group: SavedGroup, trees: list[SavedTree]) -> None:
         """Capture a consistent state of the trees.
 
         If copies of the changes don't fit on disk, restic reads the trees during the pause.
         """
         try:
             self._copy_changes(group, trees)
-        except NoRoomForFiles as error:
-            if self._copies or self._ahead:  # free the space of the other groups' copies
-                while self._ahead:
-                    remove_folder(self._ahead.popitem()[1].folder)
-                self._read_copies()
-                self._save_moment(group, trees)
+        except InsufficientDiskSpace as error:
+            if self._copies or self._precopies:  # free the space of the other groups' copies
+                while self._precopies:
+                    remove_folder(self._precopies.popitem()[1].directory)
+                self._save_copies()
+                self._capture_consistent_state(group, trees)
                 return
             send(warning=f"Warning: {group.name} is read during its pause: {error.message}")
             with self._pause(group) as pause:
-                self._read_again(trees, pause)
+                self._save_during_pause(trees, pause)
 
     def _copy_changes(self, group: SavedGroup, trees: list[SavedTree]) -> None:
         """Copy the changes, with a final pass in a pause.
@@ -153,104 +161,106 @@ class TreeReader:
         copies = [self._take_copy(tree) for tree in trees]
         try:
             for copy in copies:
-                copy.update(self._reading, is_rough=True)
+                copy.update(self._first_pass, skip_recent=True)
             flaw = self._update_in_pause(group, copies)
             for copy in copies:
                 if flaw:
-                    copy.update(self._reading)
+                    copy.update(self._first_pass)
                 copy.finish(flaw)
         except BaseException:
             for copy in copies:
-                remove_folder(copy.folder)
+                remove_folder(copy.directory)
             raise
         self._copies += [copy for copy in copies if copy.entries]
 
     def _update_in_pause(self, group: SavedGroup, copies: list[ChangeCopy]) -> str:
         """Update the copies in a pause; return why they are inconsistent, or "".
 
-        Raises NoRoomForFiles.
+        Raises InsufficientDiskSpace.
         """
         try:
             with self._pause(group) as pause:
                 for copy in copies:
-                    copy.update(self._reading, pause.watch)
-        except NoRoomForFiles:
+                    copy.update(self._first_pass, pause.check_deadline)
+        except InsufficientDiskSpace:
             raise
         except SampanError as error:
-            return explain(error)
+            return format_error(error)
         return ""
 
-    def _read_copies(self) -> None:
+    def _save_copies(self) -> None:
         """Back up the finished copies and remove them. A failure sets each tree's `flaw`."""
         copies = self._copies
         self._copies = []
         if not copies:
             return
-        paths = [str(copy.folder) for copy in copies]
+        paths = [str(copy.directory) for copy in copies]
         try:
             options = ["--tag=sampan=changes", "--force"]  # the copies have no parent snapshot
-            reading = self._session.restic.save_paths(paths, [], options, self._session.steps.show)
+            result = self._session.restic.save_paths(
+                paths, [], options, self._session.steps.report_progress
+            )
         except SampanError as error:
             for copy in copies:
-                copy.tree.flaw = explain(error)
+                copy.tree.flaw = format_error(error)
             return
         finally:
             for copy in copies:
-                remove_folder(copy.folder)
-        self.parts.add(reading.snapshot)
+                remove_folder(copy.directory)
+        self.parts.add(result.snapshot)
         for copy, path in zip(copies, paths, strict=True):
             tree = copy.tree
-            tree.snapshot += f"+{reading.snapshot}"
+            tree.snapshot += f"+{result.snapshot}"
             tree.changes = SavedChanges(tree.stored, path)
-            tree.flaw = tree.flaw or reading.errors.get(path, "")
-            if missing := copy.entries - reading.entries[path]:
-                _note_short(tree, tree.entries - missing)
+            tree.flaw = tree.flaw or result.errors.get(path, "")
+            if missing := copy.entries - result.entries[path]:
+                _record_missing_entries(tree, tree.entries - missing)
 
-    def _read_again(self, trees: list[SavedTree], pause: WriterPause) -> None:
+    def _save_during_pause(self, trees: list[SavedTree], pause: WriterPause) -> None:
         """Back up the trees directly while their writers are paused."""
         for tree in trees:
-            rescan(tree, pause.watch)
-        options = ["--tag=sampan=moment", f"--parent={self._reading.snapshot}"]
-        reading = self._read(trees, options, pause=pause)
+            rescan(tree, pause.check_deadline)
+        options = ["--tag=sampan=moment", f"--parent={self._first_pass.snapshot}"]
+        result = self._save_directly(trees, options, pause=pause)
         for tree in trees:
-            saved = reading.entries[tree.stored]
+            saved = result.entries[tree.stored]
             # Else a host process writes.
-            if saved != tree.entries and not rescan(tree, pause.watch):
-                _note_short(tree, saved)
+            if saved != tree.entries and not rescan(tree, pause.check_deadline):
+                _record_missing_entries(tree, saved)
             tree.entries = saved
 
-    def _read(
+    def _save_directly(
         self,
         trees: list[SavedTree],
         options: list[str],
         skipped: Collection[str] = (),
         pause: WriterPause | None = None,
-    ) -> ResticReading:
+    ) -> ResticBackupResult:
         """Back up the trees directly, and set each tree's `snapshot` and `flaw`."""
         trees = [tree for tree in trees if tree.entries and os.path.lexists(tree.stored)]
         if not trees:
-            return ResticReading()
+            return ResticBackupResult()
         patterns = list(map(escape_path, skipped))
         for tree in trees:
             patterns += map(escape_path, tree.list_excluded(tree.stored))
-            patterns += [escape_path(tree.stored, then=pattern) for pattern in tree.patterns]
+            patterns += [escape_path(tree.stored, subpattern=pattern) for pattern in tree.patterns]
         total_bytes = sum(tree.size_bytes for tree in trees)
-        reading = self._session.restic.save_paths(
+        result = self._session.restic.save_paths(
             [tree.stored for tree in trees],
             patterns,
             options,
-            partial(self._session.steps.show, total_bytes=total_bytes),
-            watch=pause.watch if pause else lambda: None,
-            patience_s=_PATIENCE_S if pause and pause.has_writers else None,
+            partial(self._session.steps.report_progress, total_bytes=total_bytes),
+            check_abort=pause.check_deadline if pause else lambda: None,
+            stall_timeout_s=_STALL_TIMEOUT_S if pause and pause.has_writers else None,
         )
-        self.parts.add(reading.snapshot)
+        self.parts.add(result.snapshot)
         for tree in trees:
-            tree.snapshot = reading.snapshot
-            tree.flaw = reading.errors.get(tree.stored, "")
-        return reading
+            tree.snapshot = result.snapshot
+            tree.flaw = result.errors.get(tree.stored, "")
+        return result
 
 
-def _note_short(tree: SavedTree, saved: int) -> None:
+def _record_missing_entries(tree: SavedTree, saved: int) -> None:
     """Set the tree's entry count to `saved`, and its `flaw` if it has none yet."""
     tree.flaw = tree.flaw or f"restic has saved {saved} of its {tree.entries} files and directories"
     tree.entries = saved

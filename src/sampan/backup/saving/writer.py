@@ -13,17 +13,17 @@ from datetime import datetime
 from msgspec.structs import replace
 
 from sampan.backup import retention
-from sampan.backup.dumps import PlannedDump, plan_passing_dumps, read_dump
-from sampan.backup.groups import plan_index, warn_of_gaps
+from sampan.backup.dumps import PlannedDump, plan_ephemeral_dumps, read_dump
+from sampan.backup.groups import plan_index, warn_about_omissions
 from sampan.backup.model import SavedGroup, check_format, encode_index
 from sampan.backup.output import send
 from sampan.backup.restic import ResticSnapshot
 from sampan.backup.saving.changes import FirstScan
-from sampan.backup.saving.losses import KnownPlaces
+from sampan.backup.saving.losses import SourceHistory
 from sampan.backup.saving.pausing import WriterPause, pause_writers
 from sampan.backup.saving.reading import TreeReader, hash_text
 from sampan.backup.server import list_task_images, renew_swarm_snapshot
-from sampan.backup.session import INDEX, BackupSession, locate_data
+from sampan.backup.session import INDEX_FILE, BackupSession, fetch_engine_data
 from sampan.backup.sqlite_logs import list_unmounted_logs
 from sampan.engine.backups.model import JobOutcome
 from sampan.engine.backups.sources import (
@@ -47,7 +47,7 @@ class BackupWriter:
         self,
         session: BackupSession,
         snapshots: Future[list[ResticSnapshot]],
-        settled: Collection[str],
+        confirmed: Collection[str],
     ) -> None:
         """Plan the backup: renew the swarm snapshot, scan the files, and wait for `snapshots`.
 
@@ -56,7 +56,7 @@ class BackupWriter:
         self._session = session
         self._restic = session.restic
         self._steps = session.steps
-        self._definitions = session.export()
+        self._definitions = session.export_definitions()
         self._containers = {
             container.Name: container
             for container in self._definitions.Containers
@@ -64,27 +64,29 @@ class BackupWriter:
         }
         renew_swarm_snapshot(session.client)
         self._task_images = list_task_images(session.client)
-        engine = locate_data(session.client)
-        self._passing_dumps = plan_passing_dumps(engine.users)
+        engine = fetch_engine_data(session.client)
+        self._ephemeral_dumps = plan_ephemeral_dumps(engine.users)
         self._sources = list_sources(engine, session.settings)
-        self._places = KnownPlaces(session.work.parent, engine, self._sources, settled)
-        first = FirstScan()
-        self._index = plan_index(engine, self._sources, first.note)
-        self._own = [
+        self._source_history = SourceHistory(session.work.parent, engine, self._sources, confirmed)
+        first_scan = FirstScan()
+        self._index = plan_index(engine, self._sources, first_scan.record_entry)
+        self._engine_snapshots = [
             snapshot
             for snapshot in snapshots.result()
-            if snapshot.hostname == self._restic.host and "sampan" in snapshot.facts
+            if snapshot.hostname == self._restic.host and "sampan" in snapshot.tag_values
         ]
-        backups = retention.select_backups(self._own)
+        backups = retention.select_backups(self._engine_snapshots)
         for backup in backups:  # retention could remove the parts that a newer format needs
-            check_format(int(backup.facts.get("format", 0)), backup.short_id)
+            check_format(int(backup.tag_values.get("format", 0)), backup.short_id)
         committed = retention.list_parts(backups)
-        self._earlier = [part for part in self._own if part.short_id in committed]
-        warn_of_gaps(session.client, engine, self._sources, self._index.trees)
+        self._committed_parts = [
+            part for part in self._engine_snapshots if part.short_id in committed
+        ]
+        warn_about_omissions(session.client, engine, self._sources, self._index.trees)
         running = [user for user in engine.users if user.is_running]
         self._reader = TreeReader(
             session,
-            first,
+            first_scan,
             self._pause,
             written=self._find_written(engine.users),
             running=self._find_written(running),
@@ -104,33 +106,34 @@ class BackupWriter:
         session = self._session
         index = self._index
         dumps = self._plan_dumps()
-        untouched = [part for part in self._earlier if not part.original]  # by `restic rewrite`
-        known = {part.facts.get("image", ""): part.short_id for part in untouched}
-        self._steps.total = len(dumps) + 1 + len(self._list_images().keys() - known.keys())
+        # By `restic rewrite`.
+        untouched = [part for part in self._committed_parts if not part.original]
+        saved_images = {part.tag_values.get("image", ""): part.short_id for part in untouched}
+        self._steps.total = len(dumps) + 1 + len(self._list_images().keys() - saved_images.keys())
         self._steps.total += session.settings.keep != retention.KEEP_ALL
         self._restic.unlock()
         for name, dump in dumps.items():
-            with session.attempt(f"the dump of {name}"):
+            with session.record_errors(f"the dump of {name}"):
                 self._save_dump(name, dump.container, dump.label)
         self._save_files()
         for image, name in self._list_images().items():
-            with session.attempt(f"image {name}"):
-                index.images[image] = known.get(image) or self._save_image(image, name)
+            with session.record_errors(f"image {name}"):
+                index.images[image] = saved_images.get(image) or self._save_image(image, name)
                 index.tags[image] = (
                     image_info.RepoTags if (image_info := session.find_image(image)) else []
                 )
-        outcome = self._check()
+        outcome = self._finalize()
         backup = self._commit(outcome)
         outcome = replace(outcome, backup=backup.short_id, is_complete=not session.problems)
-        lacking = [*outcome.unsaved, *outcome.emptied]
-        self._places.store(index.trees, outcome.backup, lacking, outcome.dropped)
+        incomplete = [*outcome.unsaved, *outcome.emptied]
+        self._source_history.store(index.trees, outcome.backup, incomplete, outcome.dropped)
         if session.settings.keep != retention.KEEP_ALL:
-            with session.attempt("removing old backups"):
-                self._forget(backup)
+            with session.record_errors("removing old backups"):
+                self._apply_retention(backup)
         return outcome
 
     def _plan_dumps(self) -> dict[str, PlannedDump]:
-        dumps = dict(self._passing_dumps)
+        dumps = dict(self._ephemeral_dumps)
         for name, container in self._containers.items():
             label = read_labels(container.Request.Labels).get(BACKUP_DUMP)
             if label and container.Running:
@@ -159,9 +162,11 @@ class BackupWriter:
 
         Also records the job and task images in the index.
         """
-        named = [job.request.Image for job in self._definitions.Jobs if job.request.Image]
+        job_image_names = [job.request.Image for job in self._definitions.Jobs if job.request.Image]
         image_ids = {
-            name: image_info.Id for name in named if (image_info := self._session.find_image(name))
+            name: image_info.Id
+            for name in job_image_names
+            if (image_info := self._session.find_image(name))
         }
         self._index.job_images, images = (
             image_ids,
@@ -190,7 +195,9 @@ class BackupWriter:
         index = self._index
         size = human_size(sum(tree.size_bytes for tree in index.trees))
         self._steps.begin(f"Saving {size} of files")
-        parents = [part.id for part in self._earlier if part.facts["sampan"] == "files"]
+        parents = [
+            part.id for part in self._committed_parts if part.tag_values["sampan"] == "files"
+        ]
         self._reader.save(index.groups, "".join(parents[-1:]))
 
     @contextmanager
@@ -198,8 +205,8 @@ class BackupWriter:
         """Pause the group's writers; during its first pause, export its definitions again."""
         names = [name for name in group.members if name in self._containers]
         with pause_writers(self._session, group) as pause:
-            is_due = names and group.name not in self._paused
-            exported = self._session.export(names).Containers if is_due else None
+            needs_export = names and group.name not in self._paused
+            exported = self._session.export_definitions(names).Containers if needs_export else None
             yield pause
         self._paused.add(group.name)
         if exported is not None:
@@ -208,21 +215,21 @@ class BackupWriter:
             }
             self._containers = others | {container.Name: container for container in exported}
 
-    def _check(self) -> JobOutcome:
+    def _finalize(self) -> JobOutcome:
         """Record unsaved data as problems, finalize the index's definitions, return the outcome."""
         index = self._index
         problems = self._session.problems
-        lost = self._note_losses()
+        lost = self._record_losses()
         problems |= {tree.title: tree.flaw for tree in index.trees if tree.flaw}
         planned = {source.name: source.lack for source in self._sources if not source.left_out}
         mounted = {
             mount.Source for container in self._containers.values() for mount in container.Mounts
         }
-        engine = locate_data(self._session.client)
+        engine = fetch_engine_data(self._session.client)
         saved = []
         unsaved = {}
-        self._note_unmounted_logs(engine)
-        self._note_unfinished_restore()
+        self._record_unmounted_logs(engine)
+        self._record_unfinished_restore()
         for source in list_sources(engine, self._session.settings):
             tree = index.find_tree(source.path)
             if source.name in lost and not tree:
@@ -231,29 +238,33 @@ class BackupWriter:
             if source.left_out or not (source.name in planned or source.names & mounted):
                 continue
             if source.lack or not tree:
-                why = source.lack or planned.get(source.name) or "it appeared during the backup"
-                unsaved[source.name] = problems[source.title] = why
+                reason = source.lack or planned.get(source.name) or "it appeared during the backup"
+                unsaved[source.name] = problems[source.title] = reason
             elif tree.flaw:
                 unsaved[source.name] = tree.flaw
             else:
                 saved.append(source.name)
-        present = {volume.Name for volume in engine.volumes} | {tree.volume for tree in index.trees}
-        networks = [*self._definitions.Networks, *self._session.export().Networks]
+        volume_names = {volume.Name for volume in engine.volumes} | {
+            tree.volume for tree in index.trees
+        }
+        networks = [*self._definitions.Networks, *self._session.export_definitions().Networks]
         index.definitions = replace(
             self._definitions,
             Networks=list(
                 {network.Name: network for network in networks}.values()
             ),  # updates may add some
-            Volumes=[volume for volume in self._definitions.Volumes if volume.Name in present],
+            Volumes=[volume for volume in self._definitions.Volumes if volume.Name in volume_names],
             Containers=list(self._containers.values()),
         )
-        backups = {backup.short_id for backup in self._own}
-        dropped = self._places.find_dropped(index.trees, backups, self._session.settings.exclude)
-        for sentence in explain_dropped(dropped):
-            send(warning=f"Warning: {sentence}")
+        backups = {backup.short_id for backup in self._engine_snapshots}
+        dropped = self._source_history.find_dropped(
+            index.trees, backups, self._session.settings.exclude
+        )
+        for message in explain_dropped(dropped):
+            send(warning=f"Warning: {message}")
         return JobOutcome(saved=saved, unsaved=unsaved, emptied=index.emptied, dropped=dropped)
 
-    def _note_unfinished_restore(self) -> None:
+    def _record_unfinished_restore(self) -> None:
         """Record a problem if a restore has yet to write data, or to start containers or jobs."""
         records = self._session.read_restores()
         reasons = [
@@ -267,7 +278,7 @@ class BackupWriter:
                 "`sampan restore --abort` and `sampan alerts dismiss restore`"
             )
 
-    def _note_unmounted_logs(self, engine: EngineData) -> None:
+    def _record_unmounted_logs(self, engine: EngineData) -> None:
         """Record SQLite's logs inside containers as problems; only warn if there is a dump."""
         reason = (
             "SQLite keeps its newest changes there, outside the mounted file: run `PRAGMA "
@@ -275,7 +286,7 @@ class BackupWriter:
         )
         for user in engine.users:
             logs = []
-            with self._session.attempt(f"the search for SQLite's logs in {user.name}"):
+            with self._session.record_errors(f"the search for SQLite's logs in {user.name}"):
                 logs = list_unmounted_logs(user, self._index)
             for log in logs:
                 title = f"{log} of {user.name}"
@@ -284,15 +295,15 @@ class BackupWriter:
                 else:
                     self._session.problems[title] = reason
 
-    def _note_losses(self) -> dict[str, str]:
+    def _record_losses(self) -> dict[str, str]:
         """Record emptied and lost sources in the index; map each lost source to the reason."""
         index = self._index
-        lost = self._places.find_lost(locate_data(self._session.client))
+        lost = self._source_history.find_lost(fetch_engine_data(self._session.client))
         for source in self._sources:
             if source.name in lost and (tree := index.find_tree(source.path)):
                 tree.flaw = tree.flaw or lost[source.name]
-        backups = {backup.short_id for backup in self._own}
-        for name, backup in self._places.find_emptied(index.trees, backups).items():
+        backups = {backup.short_id for backup in self._engine_snapshots}
+        for name, backup in self._source_history.find_emptied(index.trees, backups).items():
             if name not in lost:
                 index.emptied[name] = backup
                 send(warning=f"Warning: {explain_emptied(name, backup)}")
@@ -308,40 +319,43 @@ class BackupWriter:
         index.problems = problems
         index.settings = replace(self._session.settings, repository="", key="", environment={})
         emptied = [f"emptied {name}" for name in [*outcome.emptied, *outcome.dropped]]
-        serials = (int(snapshot.facts.get("serial", 0)) for snapshot in self._own)
+        serials = (int(snapshot.tag_values.get("serial", 0)) for snapshot in self._engine_snapshots)
         volumes = sum(bool(tree.volume) for tree in index.trees)
         size_bytes = sum(tree.size_bytes for tree in index.trees)
         parts = {*self._reader.parts, *index.images.values(), *index.dumps.values()}
-        listed = self._restic.list_snapshots()  # `restic backup` doesn't report a snapshot's tree
-        facts = {
+        # `restic backup` doesn't report a snapshot's tree.
+        snapshots = self._restic.list_snapshots()
+        tag_values = {
             "sampan": "index",
             "format": index.version,
             "serial": max(serials, default=0) + 1,
             "parts": "+".join(parts),
-            "trees": "+".join(part.tree[:8] for part in listed if part.short_id in parts),
+            "trees": "+".join(part.tree[:8] for part in snapshots if part.short_id in parts),
             "volumes": volumes,
             "containers": len(self._containers),
             "size": size_bytes,
             "problems": len(problems),
             "lacks": "+".join(hash_text(subject)[:8] for subject in [*problems, *emptied]),
         }
-        tags = [f"{name}={value}" for name, value in facts.items()]
-        made = datetime.now().astimezone().isoformat()
-        name = self._restic.save_stream(INDEX, [encode_index(index)], tags).snapshot
+        tags = [f"{name}={value}" for name, value in tag_values.items()]
+        created = datetime.now().astimezone().isoformat()
+        name = self._restic.save_stream(INDEX_FILE, [encode_index(index)], tags).snapshot
         title = f"Backup {name} (incomplete)" if problems else f"Backup {name}"
-        counts = f"{_count(volumes, 'volume')}, {_count(len(self._containers), 'container')}"
+        counts = f"{_format_count(volumes, 'volume')}, {_format_count(len(self._containers), 'container')}"
         send(text=f"{title}: {counts}, {human_size(size_bytes)} of files")
-        return ResticSnapshot(name, name, made, self._restic.host, tags)
+        return ResticSnapshot(name, name, created, self._restic.host, tags)
 
-    def _forget(self, new: ResticSnapshot) -> None:
+    def _apply_retention(self, new_backup: ResticSnapshot) -> None:
         """Remove this engine's expired backups and unused snapshots, and free their space."""
         self._steps.begin("Removing expired backups")
         restoring = {record.backup for record in self._session.read_restores()}
         keep = self._session.settings.keep
-        if expired := retention.list_expired([*self._own, new], keep, restoring):
+        if expired := retention.list_expired(
+            [*self._engine_snapshots, new_backup], keep, restoring
+        ):
             self._restic.unlock()
             self._restic.run("forget", "--prune", *(snapshot.id for snapshot in expired))
 
 
-def _count(number: int, noun: str) -> str:
+def _format_count(number: int, noun: str) -> str:
     return f"{number} {noun}" if number == 1 else f"{number} {noun}s"
