@@ -16,7 +16,7 @@ from sampan.builder.build_spec import BuildSpec, parse_epoch_ns
 from sampan.builder.cache.document import embed_steps, select_final_steps
 from sampan.builder.cache.mounts import CacheMounts
 from sampan.builder.cache.records import SolvedStep, StepCache
-from sampan.builder.cache.space import get_cache_space
+from sampan.builder.cache.space import get_cache_namespace
 from sampan.builder.executor import StepExecutor
 from sampan.builder.exporters import store_child
 from sampan.builder.files.remote_sources import Downloader
@@ -34,7 +34,7 @@ from sampan.lib.concurrency.cleanup import run_shielded
 from sampan.oci.platform import host_platform
 from sampan.store.storage import StoreUser
 
-INLINE_ARGUMENT = "BUILDKIT_INLINE_CACHE"
+INLINE_CACHE_ARGUMENT = "BUILDKIT_INLINE_CACHE"
 
 
 class Builder(StoreUser, kw_only=True):
@@ -60,25 +60,28 @@ class Builder(StoreUser, kw_only=True):
         `scratch` is an empty directory for this build. All cacheable steps are appended
         to `steps`.
         """
-        async with self.opened(spec, downloader=downloader, scratch=scratch) as (parts, solver):
-            builds = StageBuilds(spec, parts, solver, self.base_images, context, emit=emit)
+        async with self.open_solver(spec, downloader=downloader, scratch=scratch) as (
+            tools,
+            solver,
+        ):
+            builds = StageBuilds(spec, tools, solver, self.base_images, context, emit=emit)
             built = await builds.build()
             if steps is not None:
                 steps += solver.steps
             if spec.squash:
-                return await squash(parts.workspaces, built.state, onto=built.base)
-            if spec.inline_cache or spec.build_args.get(INLINE_ARGUMENT) in {"1", "true"}:
+                return await squash(tools.workspaces, built.state, onto=built.base)
+            if spec.inline_cache or spec.build_args.get(INLINE_CACHE_ARGUMENT) in {"1", "true"}:
                 return await self.workers.run(self._add_inline_cache, built.state, solver.steps)
             return built.state
 
     @asynccontextmanager
-    async def opened(
+    async def open_solver(
         self, spec: BuildSpec, *, downloader: Downloader, scratch: Path
     ) -> AsyncIterator[tuple[StepTools, Solver]]:
         """Yield the tools and the solver of one build; record its steps in the cache at the end."""
         async with AsyncExitStack() as stack:
             lease = stack.enter_context(self.leases.hold())
-            stack.enter_context(self.cache.running())
+            stack.enter_context(self.cache.track_build())
             session = await stack.enter_async_context(self.executor.session(spec.host))
             workspaces = Workspaces(
                 **self.stores,
@@ -87,8 +90,8 @@ class Builder(StoreUser, kw_only=True):
                 epoch_ns=parse_epoch_ns(spec.build_args),
                 keep=spec.keep,
             )
-            space = get_cache_space(spec.build_args)
-            parts = StepTools(
+            namespace = get_cache_namespace(spec.build_args)
+            tools = StepTools(
                 session=session,
                 workspaces=workspaces,
                 downloader=downloader,
@@ -96,12 +99,12 @@ class Builder(StoreUser, kw_only=True):
                 platform=spec.platform or host_platform(),
                 network_mode=spec.host.NetworkMode,
                 hostname=spec.build_args.get(HOSTNAME_ARGUMENT) or spec.hostname,
-                step_mounts=StepMounts(workspaces, self.cache_mounts, space, spec.lent),
+                step_mounts=StepMounts(workspaces, self.cache_mounts, namespace, spec.lent),
                 entitlements=spec.entitlements,
             )
             solver = Solver(self.cache, use_cache=spec.use_cache)
             try:
-                yield parts, solver
+                yield tools, solver
             finally:
                 await run_shielded(solver.save, what="build cache")
 

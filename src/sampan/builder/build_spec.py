@@ -10,7 +10,7 @@ from collections.abc import Callable, Mapping
 from msgspec import Struct, field
 
 from sampan.builder.dockerfile.stages import Dockerfile
-from sampan.builder.named_contexts import Named
+from sampan.builder.named_contexts import NamedContext
 from sampan.builder.secrets import ClientSecrets
 from sampan.errors import InvalidArgument
 from sampan.lib.units import NANOS
@@ -44,7 +44,7 @@ class BuildSpec(Struct, frozen=True, kw_only=True):
     inline_cache: bool = False
     platform: Platform | None = None
     host: HostSettings = field(default_factory=HostSettings)
-    named: Mapping[str, Named] = field(default_factory=dict)
+    named: Mapping[str, NamedContext] = field(default_factory=dict)
     lent: ClientSecrets = field(default_factory=ClientSecrets)
     entitlements: frozenset[str] = frozenset()
     excluded: Callable[[str], bool] | None = None
@@ -55,7 +55,7 @@ class BuildSpec(Struct, frozen=True, kw_only=True):
 
 
 EPOCH_ARGUMENT = "SOURCE_DATE_EPOCH"
-_LIMIT_S = 253_402_300_799  # the end of the year 9999
+_MAX_EPOCH_S = 253_402_300_799  # the end of the year 9999
 
 
 class BadEpoch(InvalidArgument):
@@ -68,6 +68,6 @@ def parse_epoch_ns(build_args: Mapping[str, str | None]) -> int | None:
     text = build_args.get(EPOCH_ARGUMENT)
     if not text:
         return None
-    if not (text.isascii() and text.isdecimal()) or int(text[:20]) > _LIMIT_S:
+    if not (text.isascii() and text.isdecimal()) or int(text[:20]) > _MAX_EPOCH_S:
         raise BadEpoch(text)
     return int(text) * NANOS

@@ -15,7 +15,7 @@ from sampan.errors import InvalidArgument
 NETWORK_HOST = "network.host"
 INSECURE = "security.insecure"
 DEVICE = "device"
-ALLOWED = frozenset({NETWORK_HOST, DEVICE})  # without configuration, as in dockerd
+DEFAULT_ALLOWED = frozenset({NETWORK_HOST, DEVICE})  # without configuration, as in dockerd
 
 
 class NotEntitled(InvalidArgument):

@@ -15,7 +15,7 @@ from msgspec import Struct
 from sampan.wire.containers import HostSettings, Ulimit
 
 OnOutput = Callable[[bytes, bool], Awaitable[None]]  # (data, is_stderr)
-Talk = Callable[[asyncio.StreamReader, asyncio.StreamWriter], Awaitable[None]]
+StdioHandler = Callable[[asyncio.StreamReader, asyncio.StreamWriter], Awaitable[None]]
 
 
 class StepMount(Struct, frozen=True, kw_only=True):
@@ -34,7 +34,7 @@ class StepMount(Struct, frozen=True, kw_only=True):
     size_bytes: int = 0
 
 
-class OwnSettings(Struct, frozen=True, kw_only=True):
+class StepOverrides(Struct, frozen=True, kw_only=True):
     """One step's additions to the build's settings. `extra_hosts` are "name:address"."""
 
     extra_hosts: tuple[str, ...] = ()
@@ -61,12 +61,12 @@ class ExecStep(Struct, frozen=True, kw_only=True):
     mounts: tuple[StepMount, ...] = ()
     network: str = ""
     hostname: str = ""
-    own: OwnSettings | None = None
+    own: StepOverrides | None = None
     terminal: bool = False  # only in an InteractiveContainer
-    talk: Talk | None = None
+    talk: StdioHandler | None = None
 
 
-class HeldProgram(Protocol):
+class ContainerProcess(Protocol):
     """A process in an InteractiveContainer."""
 
     def output(self) -> AsyncIterator[tuple[bytes, bool]]:
@@ -76,13 +76,13 @@ class HeldProgram(Protocol):
     async def write(self, data: bytes) -> None: ...
     def close_input(self) -> None: ...
     async def resize(self, rows: int, columns: int) -> None: ...
-    async def kill(self, number: int) -> None: ...
+    async def kill(self, signal_number: int) -> None: ...
     async def wait(self) -> int:
         """Wait for the process to exit and return its exit code."""
 
 
-class HeldContainer(Protocol):
-    async def start(self, step: ExecStep, *, stdin: bool) -> HeldProgram:
+class InteractiveContainer(Protocol):
+    async def start(self, step: ExecStep, *, stdin: bool) -> ContainerProcess:
         """Start a process; the first is the main process, whose exit kills the others.
 
         Raises LaunchFailed, and Conflict if the main process has exited.
@@ -98,7 +98,7 @@ class StepSession(Protocol):
         """
         ...
 
-    def hold(self, step: ExecStep) -> AbstractAsyncContextManager[HeldContainer]:
+    def hold(self, step: ExecStep) -> AbstractAsyncContextManager[InteractiveContainer]:
         """Prepare a container for several processes; kill them when the context exits."""
         ...
 

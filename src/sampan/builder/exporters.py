@@ -28,7 +28,7 @@ class NewLayer(Struct, frozen=True):
     size_bytes: int
 
 
-class OwnedLayer(Struct, frozen=True):
+class ImageLayer(Struct, frozen=True):
     """A layer of an image, to be used in another; `told` is its history entry."""
 
     diff_id: Digest
@@ -70,7 +70,7 @@ def store_child(
 
 
 def store_stack(
-    images: ImageStore, layers: Sequence[OwnedLayer], size_bytes: int, record: StepRecord
+    images: ImageStore, layers: Sequence[ImageLayer], size_bytes: int, record: StepRecord
 ) -> ImageState:
     """Store an image of layers that are unpacked in this order already. Blocks."""
     spec = compose_spec(ImageState(), None, record)
@@ -83,14 +83,14 @@ def store_stack(
     return ImageState(images.add(stacked, blobs, size_bytes=size_bytes, built_here=True))
 
 
-def list_layers(state: ImageState) -> list[OwnedLayer]:
+def list_layers(state: ImageState) -> list[ImageLayer]:
     """Return an image's layers, the lowest first, with blank entries if its history mismatches."""
     diff_ids = state.spec.rootfs.diff_ids
-    told = [entry for entry in state.spec.history if not entry.empty_layer]
-    if len(told) != len(diff_ids):
-        told = [History(created=state.spec.created) for _ in diff_ids]
+    entries = [entry for entry in state.spec.history if not entry.empty_layer]
+    if len(entries) != len(diff_ids):
+        entries = [History(created=state.spec.created) for _ in diff_ids]
     return [
-        OwnedLayer(*layer_info) for layer_info in zip(diff_ids, state.layers, told, strict=True)
+        ImageLayer(*layer_info) for layer_info in zip(diff_ids, state.layers, entries, strict=True)
     ]
 
 

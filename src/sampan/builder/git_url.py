@@ -18,13 +18,21 @@ from sampan.errors import InvalidArgument
 from sampan.lib.go.gobool import BOOLEANS
 from sampan.lib.web.url_secrets import hide_credentials
 
-_SCP = re.compile(r"[A-Za-z0-9._-]+@[A-Za-z0-9.-]+:(?!/?/).+")
-_HEX = re.compile(r"[0-9a-f]{7,64}")
-_COMMIT = re.compile(r"[0-9a-f]{40}|[0-9a-f]{64}")
+_SCP_ADDRESS = re.compile(r"[A-Za-z0-9._-]+@[A-Za-z0-9.-]+:(?!/?/).+")
+_COMMIT_PREFIX = re.compile(r"[0-9a-f]{7,64}")
+_FULL_COMMIT = re.compile(r"[0-9a-f]{40}|[0-9a-f]{64}")
 _BARE_HOST = "github.com/"
-_SWITCHES = {"fetch-by-commit", "keep-git-dir", "submodules"}  # true if no value
-_TIMES = {"checkout", "commit"}
-_QUERY = {"branch", "checksum", "commit", "mtime", "ref", "subdir", "tag"} | _SWITCHES
+_BOOLEAN_PARAMETERS = {"fetch-by-commit", "keep-git-dir", "submodules"}  # true if no value
+_MTIME_MODES = {"checkout", "commit"}
+_QUERY_PARAMETERS = {
+    "branch",
+    "checksum",
+    "commit",
+    "mtime",
+    "ref",
+    "subdir",
+    "tag",
+} | _BOOLEAN_PARAMETERS
 
 
 class BadGitSource(InvalidArgument):
@@ -56,7 +64,7 @@ class GitUrl(Struct, frozen=True):
 
 def is_commit(ref: str) -> bool:
     """Return whether `ref` looks like a full or abbreviated commit hash."""
-    return _HEX.fullmatch(ref) is not None
+    return _COMMIT_PREFIX.fullmatch(ref) is not None
 
 
 def parse_git_url(text: str) -> GitUrl | None:
@@ -80,43 +88,44 @@ def _apply_query(url: GitUrl, query: str) -> GitUrl:
     """Return `url` with the query's options. Raises ValueError for unknown or conflicting ones."""
     parameters: dict[str, str] = {}
     for name, value in parse_qsl(query, keep_blank_values=True):
-        if name not in _QUERY:
+        if name not in _QUERY_PARAMETERS:
             raise ValueError(f"unknown query {name}")
-        if name in parameters or not (value or name in _SWITCHES):
+        if name in parameters or not (value or name in _BOOLEAN_PARAMETERS):
             raise ValueError(f"query {name} must have one value")
         parameters[name] = value
-    for name in (_SWITCHES | {"mtime"}) & parameters.keys():
-        if parameters[name] not in (_TIMES if name == "mtime" else {"", *BOOLEANS}):
+    for name in (_BOOLEAN_PARAMETERS | {"mtime"}) & parameters.keys():
+        if parameters[name] not in (_MTIME_MODES if name == "mtime" else {"", *BOOLEANS}):
             raise ValueError(f"invalid {name} value: {parameters[name]}")
-    switches = {
-        name: BOOLEANS[parameters[name] or "true"] for name in _SWITCHES & parameters.keys()
+    flags = {
+        name: BOOLEANS[parameters[name] or "true"]
+        for name in _BOOLEAN_PARAMETERS & parameters.keys()
     }
     refs = [url.ref, parameters.get("ref", "")]
     refs += [
-        f"{folder}{parameters[kind].removeprefix(folder)}"
-        for kind, folder in (("tag", "refs/tags/"), ("branch", "refs/heads/"))
+        f"{prefix}{parameters[kind].removeprefix(prefix)}"
+        for kind, prefix in (("tag", "refs/tags/"), ("branch", "refs/heads/"))
         if kind in parameters
     ]
-    made = GitUrl(
+    result = GitUrl(
         url.remote,
-        _agree("ref", refs),
-        _agree("subdir", [url.subdir, parameters.get("subdir", "")]),
+        _require_single_value("ref", refs),
+        _require_single_value("subdir", [url.subdir, parameters.get("subdir", "")]),
         parameters.get("checksum") or parameters.get("commit", ""),
-        by_commit=switches.get("fetch-by-commit", False),
+        by_commit=flags.get("fetch-by-commit", False),
         commit_times=parameters.get("mtime") == "commit",
-        keep_git_dir=switches.get("keep-git-dir"),
-        submodules=switches.get("submodules", True),
+        keep_git_dir=flags.get("keep-git-dir"),
+        submodules=flags.get("submodules", True),
     )
-    if made.by_commit and not _COMMIT.fullmatch(made.checksum or made.ref):
+    if result.by_commit and not _FULL_COMMIT.fullmatch(result.checksum or result.ref):
         raise ValueError("fetch-by-commit needs a full commit hash as checksum")
-    return made
+    return result
 
 
-def _agree(what: str, values: list[str]) -> str:
+def _require_single_value(name: str, values: list[str]) -> str:
     """Return the one value that isn't empty, or "". Raises ValueError for several."""
     distinct = sorted({value for value in values if value})
     if len(distinct) > 1:
-        raise ValueError(f"{what} conflicts: {' and '.join(distinct)}")
+        raise ValueError(f"{name} conflicts: {' and '.join(distinct)}")
     return distinct[0] if distinct else ""
 
 
@@ -134,4 +143,4 @@ def _is_git_url(address: str) -> bool:
         return True
     if address.startswith(("http://", "https://")):
         return urlsplit(address).path.endswith(".git")
-    return _SCP.fullmatch(address) is not None
+    return _SCP_ADDRESS.fullmatch(address) is not None

@@ -47,7 +47,7 @@ class Uncached:
 class LayerOp(Operation, Protocol):
     """An operation whose layer doesn't depend on the base image, so it can be reused on another."""
 
-    async def put_on(self, inputs: Sequence[VertexResult], layer: LocalLayer) -> VertexResult:
+    async def apply_layer(self, inputs: Sequence[VertexResult], layer: LocalLayer) -> VertexResult:
         """Produce the result of `run` by reusing a layer that was built on another base image.
 
         It is called after `key`. Raises NotFound if the layer was removed in the meantime.

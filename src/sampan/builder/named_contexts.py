@@ -28,7 +28,7 @@ class NamedState(Struct, frozen=True):
     state: ImageState
 
 
-Named = ContextImage | NamedFiles | NamedState
+NamedContext = ContextImage | NamedFiles | NamedState
 
 
 class FilesAsBase(InvalidArgument):
@@ -39,20 +39,20 @@ class FilesAsBase(InvalidArgument):
 class NamedSources:
     """Looks up named contexts by normalized image name."""
 
-    def __init__(self, named: Mapping[str, Named]) -> None:
-        self._named = {_normalise_name(name): meaning for name, meaning in named.items()}
+    def __init__(self, named: Mapping[str, NamedContext]) -> None:
+        self._named = {_normalize_name(name): context for name, context in named.items()}
 
-    def find(self, name: str) -> Named | None:
+    def find(self, name: str) -> NamedContext | None:
         """Return the `--build-context` with this name, in any spelling of an image name."""
-        return self._named.get(_normalise_name(name)) if self._named else None
+        return self._named.get(_normalize_name(name)) if self._named else None
 
 
 def is_same_name(name: str, other: str) -> bool:
     """Return whether two names are equal once normalised as image references."""
-    return _normalise_name(name) == _normalise_name(other)
+    return _normalize_name(name) == _normalize_name(other)
 
 
-def _normalise_name(name: str) -> str:
+def _normalize_name(name: str) -> str:
     """Lower-case a name and, if it is an image reference, give it its canonical form."""
     try:
         return str(parse_reference(name.lower()).with_default_tag())

@@ -14,15 +14,15 @@ class StepSlots:
 
     def __init__(self, limit: int, hold_s: float | None = None) -> None:
         self._slots = asyncio.Semaphore(limit)
-        self._hold_s = hold_s
+        self._max_hold_s = hold_s
 
     @asynccontextmanager
-    async def take(self) -> AsyncIterator[None]:
+    async def acquire(self) -> AsyncIterator[None]:
         """Wait for a free slot, and hold it until the context exits or `hold_s` has passed."""
         await self._slots.acquire()
         with ExitStack() as slot:
             slot.callback(self._slots.release)
-            if self._hold_s is not None:
-                timer = asyncio.get_running_loop().call_later(self._hold_s, slot.close)
+            if self._max_hold_s is not None:
+                timer = asyncio.get_running_loop().call_later(self._max_hold_s, slot.close)
                 slot.callback(timer.cancel)
             yield

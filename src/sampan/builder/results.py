@@ -42,7 +42,7 @@ class ImageState(Struct, frozen=True):
         return self.image.chain_id if self.image is not None else None
 
 
-class LeftState(ImageState, frozen=True):
+class FailedStepState(ImageState, frozen=True):
     """The files that a failed step left on top of `image`, for inspection only."""
 
     left: ChainId | None = None

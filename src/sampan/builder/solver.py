@@ -14,7 +14,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 
 from sampan.builder import progress
-from sampan.builder.cache.keys import CacheKey, StepPlace
+from sampan.builder.cache.keys import CacheKey, StepLocation
 from sampan.builder.cache.records import SolvedStep, StepCache
 from sampan.builder.graph import LayerOp, Operation, Vertex
 from sampan.builder.progress import BuildEmit, Changed, Emit, Reason
@@ -23,8 +23,8 @@ from sampan.errors import NotFound, SampanError
 from sampan.lib.concurrency.tasks import TaskGroup
 from sampan.lib.concurrency.workers import shield
 
-STEPS_IN_A_ROW = 16  # then a long stage yields to the event loop
-_NOWHERE = StepPlace()
+STEPS_PER_YIELD = 16  # then a long stage yields to the event loop
+_NO_LOCATION = StepLocation()
 
 
 class Solver:
@@ -34,49 +34,54 @@ class Solver:
         self._cache = cache
         self._use_cache = use_cache
         self._solved: dict[Vertex, asyncio.Future[VertexResult]] = {}
-        self._early: dict[Vertex, _Held] = {}
-        self._made: list[SolvedStep] = []
+        self._early_emits: dict[Vertex, _BufferedEmit] = {}
+        self._unsaved: list[SolvedStep] = []
         self.steps: list[SolvedStep] = []  # all steps with a key, cached or executed
 
     async def solve(
-        self, vertex: Vertex, emit: Emit, step: StepPlace = _NOWHERE, *, use_cache: bool = True
+        self,
+        vertex: Vertex,
+        emit: Emit,
+        step: StepLocation = _NO_LOCATION,
+        *,
+        use_cache: bool = True,
     ) -> VertexResult:
         """Return a vertex's result, from the cache or by running it; each vertex is solved once.
 
         `step` is its location in the Dockerfile.
         """
-        known = self._solved.get(vertex)
-        if known is not None:
-            if vertex in self._early:
-                self._early[vertex].release(emit)
-            return await shield(known)
+        future = self._solved.get(vertex)
+        if future is not None:
+            if vertex in self._early_emits:
+                self._early_emits[vertex].release(emit)
+            return await shield(future)
         return await self._solve_once(vertex, emit, step, use_cache=use_cache)
 
     async def solve_chain(
-        self, chain: Sequence[Vertex], steps: Sequence[StepPlace], emit: Emit, *, use_cache: bool
+        self, chain: Sequence[Vertex], steps: Sequence[StepLocation], emit: Emit, *, use_cache: bool
     ) -> None:
         """Solve the vertices of a stage in order; the cache is read once for all of them."""
-        with await self._cache.look_ahead(steps if use_cache and self._use_cache else ()):
+        with await self._cache.prefetch(steps if use_cache and self._use_cache else ()):
             for number, (vertex, step) in enumerate(zip(chain, steps, strict=True), 1):
                 await self.solve(vertex, emit, step, use_cache=use_cache)
-                if number % STEPS_IN_A_ROW == 0:
+                if number % STEPS_PER_YIELD == 0:
                     await asyncio.sleep(0)
 
-    async def begin(self, vertex: Vertex) -> None:
+    async def solve_early(self, vertex: Vertex) -> None:
         """Solve a vertex early; its events and its failure go to the first caller of `solve`."""
         if vertex not in self._solved:
-            held = self._early[vertex] = _Held()
+            buffered = self._early_emits[vertex] = _BufferedEmit()
             with suppress(Exception):  # the error is stored in the vertex's future
-                await self._solve_once(vertex, held, _NOWHERE, use_cache=True)
+                await self._solve_once(vertex, buffered, _NO_LOCATION, use_cache=True)
 
     async def save(self) -> None:
         """Record the steps that ran so far in the cache."""
-        made, self._made = self._made, []
-        if made:
-            await self._cache.record(made)
+        unsaved, self._unsaved = self._unsaved, []
+        if unsaved:
+            await self._cache.record(unsaved)
 
     async def _solve_once(
-        self, vertex: Vertex, emit: Emit, step: StepPlace, *, use_cache: bool
+        self, vertex: Vertex, emit: Emit, step: StepLocation, *, use_cache: bool
     ) -> VertexResult:
         """Solve a vertex, sharing the result or error with other callers through a future."""
         future = self._solved[vertex] = asyncio.get_running_loop().create_future()
@@ -94,7 +99,7 @@ class Solver:
         return result
 
     async def _solve(
-        self, vertex: Vertex, emit: Emit, step: StepPlace, *, use_cache: bool
+        self, vertex: Vertex, emit: Emit, step: StepLocation, *, use_cache: bool
     ) -> VertexResult:
         """Solve the vertex's inputs, then take its result from the cache or run it."""
         inputs = [await self.solve(vertex.inputs[0], emit)] if vertex.inputs else []
@@ -110,48 +115,50 @@ class Solver:
             if (result := await self._cache.find(key, step)) is not None:
                 self.steps.append(SolvedStep(key, step, result))
             else:
-                result = await self._put_on(vertex.op, inputs, key, step)
-            missed = () if result else await self._cache.why(key, step)
-            emit(progress.CacheMissed(missed) if missed else progress.CacheUsed())
+                result = await self._reuse_layer(vertex.op, inputs, key, step)
+            reasons = () if result else await self._cache.explain_miss(key, step)
+            emit(progress.CacheMissed(reasons) if reasons else progress.CacheUsed())
         if result is None:
             result = await vertex.op.run(inputs, emit)
-            self._note(key, step, result)
+            self._record_result(key, step, result)
         if vertex.shows_result:
             emit(progress.StepResult(result.identity))
         return result
 
-    async def _put_on(
-        self, op: Operation, inputs: Sequence[VertexResult], key: CacheKey, step: StepPlace
+    async def _reuse_layer(
+        self, op: Operation, inputs: Sequence[VertexResult], key: CacheKey, step: StepLocation
     ) -> VertexResult | None:
         """Apply a layer cached on another base image; return None if there is no such layer."""
         layer = await self._cache.find_layer(key.apart) if key.apart else None
         if layer is None or not isinstance(op, LayerOp):
             return None
         try:
-            result = await op.put_on(inputs, layer)
+            result = await op.apply_layer(inputs, layer)
         except NotFound:
             return None
-        self._note(key, step, result)
+        self._record_result(key, step, result)
         return result
 
-    def _note(self, key: CacheKey | None, step: StepPlace, result: VertexResult) -> None:
+    def _record_result(
+        self, key: CacheKey | None, step: StepLocation, result: VertexResult
+    ) -> None:
         """Remember a newly made result for the cache, unless the step has no key."""
         if key is not None:
-            made = SolvedStep(key, step, result)
-            self.steps.append(made)
-            self._made.append(made)
+            solved = SolvedStep(key, step, result)
+            self.steps.append(solved)
+            self._unsaved.append(solved)
 
 
-class _Held:
+class _BufferedEmit:
     """Buffers the events of an early input until `release`, then forwards them."""
 
     def __init__(self) -> None:
-        self._kept: list[progress.Event] = []
+        self._buffer: list[progress.Event] = []
         self._emit: Emit | None = None
 
     def __call__(self, event: progress.Event) -> None:
         if self._emit is None:
-            self._kept.append(event)
+            self._buffer.append(event)
         else:
             self._emit(event)
 
@@ -164,12 +171,12 @@ class _Held:
         """Send the buffered events to `emit`, and forward later events directly."""
         if self._emit is None:
             self._emit = emit
-            kept, self._kept = self._kept, []
-            for event in kept:
+            events, self._buffer = self._buffer, []
+            for event in events:
                 emit(event)
 
 
-async def solve_side_by_side(
+async def solve_concurrently(
     solver: Solver, last: Vertex, emit: BuildEmit, failed: list[Vertex]
 ) -> VertexResult:
     """Solve `last` and its inputs concurrently, in dependency order, and return its result.
@@ -179,14 +186,18 @@ async def solve_side_by_side(
     tasks = []
     try:
         async with TaskGroup() as group:
-            for number, vertex in enumerate(_sort_inputs_first(last)):
-                tasks.append(group.create_task(_solve(solver, vertex, emit.stage(number), failed)))
+            for number, vertex in enumerate(_sort_topologically(last)):
+                tasks.append(
+                    group.create_task(_solve_and_report(solver, vertex, emit.stage(number), failed))
+                )
     except BaseExceptionGroup as errors:
         raise errors.exceptions[0] from None
     return tasks[-1].result()
 
 
-async def _solve(solver: Solver, vertex: Vertex, emit: Emit, failed: list[Vertex]) -> VertexResult:
+async def _solve_and_report(
+    solver: Solver, vertex: Vertex, emit: Emit, failed: list[Vertex]
+) -> VertexResult:
     """Solve a vertex; on failure emit StepFailed, add the vertex to `failed` and raise."""
     try:
         return await solver.solve(vertex, emit)
@@ -199,7 +210,7 @@ async def _solve(solver: Solver, vertex: Vertex, emit: Emit, failed: list[Vertex
         raise
 
 
-def _sort_inputs_first(last: Vertex) -> list[Vertex]:
+def _sort_topologically(last: Vertex) -> list[Vertex]:
     """Return `last` and its inputs in topological order; iterative, as graphs may be deep."""
     ordered: dict[Vertex, None] = {}
     pending = [(last, False)]

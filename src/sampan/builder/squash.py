@@ -28,64 +28,64 @@ from sampan.store.trees.extractor import OPAQUE_XATTR
 
 async def squash(workspaces: Workspaces, state: ImageState, *, onto: ImageState) -> ImageState:
     """Return an image with one layer for all of `state` above `onto`; `state` if there are none."""
-    below = onto.spec.rootfs.diff_ids
-    kept = len(onto.spec.history)
-    chains = chain_ids(state.spec.rootfs.diff_ids)[len(below) :]
+    base_diff_ids = onto.spec.rootfs.diff_ids
+    base_entries = len(onto.spec.history)
+    chains = chain_ids(state.spec.rootfs.diff_ids)[len(base_diff_ids) :]
     if not chains:
         return state
     uppers = map(workspaces.snapshots.upper, reversed(chains))
     async with workspaces.stacked(onto) as work:
-        await workspaces.workers.run(lambda: merge(list(uppers), work.path))
+        await workspaces.workers.run(lambda: merge_layers(list(uppers), work.path))
         layer = await work.commit()
     epoch_ns = workspaces.epoch_ns
     history = state.spec.history
     created = gotime.format_ns(gotime.now_ns() if epoch_ns is None else epoch_ns)
-    merged = [msgspec.structs.replace(entry, empty_layer=True) for entry in history[kept:]]
+    merged = [msgspec.structs.replace(entry, empty_layer=True) for entry in history[base_entries:]]
     name = state.identity
     base = onto.identity
-    what = f"merge {name} to {base}" if base else f"create new from {name}"
-    last = History(created=created, comment=what, empty_layer=layer is None)
+    comment = f"merge {name} to {base}" if base else f"create new from {name}"
+    merge_entry = History(created=created, comment=comment, empty_layer=layer is None)
     spec = msgspec.structs.replace(
         state.spec,
         created=created,
-        rootfs=RootFS(diff_ids=below if layer is None else (*below, layer.diff_id)),
-        history=(*history[:kept], *merged, last),
+        rootfs=RootFS(diff_ids=base_diff_ids if layer is None else (*base_diff_ids, layer.diff_id)),
+        history=(*history[:base_entries], *merged, merge_entry),
     )
     return await workspaces.workers.run(store_child, workspaces.images, onto, spec, layer)
 
 
-def merge(layers: Sequence[Path], into: Path) -> None:
+def merge_layers(layers: Sequence[Path], destination: Path) -> None:
     """Merge layer directories, the uppermost first, into an empty one on the same file system."""
-    _copy_attributes(layers[0], into)
-    _merge(layers, into)
+    _copy_attributes(layers[0], destination)
+    _merge_directories(layers, destination)
 
 
-def _merge(layers: Sequence[Path], into: Path) -> None:
-    """Merge overlay layer directories, topmost first, into `into` by hard links."""
+def _merge_directories(layers: Sequence[Path], destination: Path) -> None:
+    """Merge overlay layer directories, topmost first, into `destination` by hard links."""
     for name in sorted({path.name for layer in layers for path in layer.iterdir()}):
         paths = [layer / name for layer in layers if os.path.lexists(layer / name)]
         if not _is_directory(paths[0]):
-            os.link(paths[0], into / name, follow_symlinks=False)
+            os.link(paths[0], destination / name, follow_symlinks=False)
             continue
-        folders, hidden = _list_visible(paths)
-        target = into / name
+        directories, hides_lower = _list_visible(paths)
+        target = destination / name
         target.mkdir()
-        _merge(folders, target)
-        _copy_attributes(folders[0], target)
-        if hidden:
+        _merge_directories(directories, target)
+        _copy_attributes(directories[0], target)
+        if hides_lower:
             os.setxattr(target, OPAQUE_XATTR, b"y")
 
 
 def _list_visible(paths: Sequence[Path]) -> tuple[list[Path], bool]:
     """Return the directories that overlay merges, and whether they hide the lower layers."""
-    folders: list[Path] = []
+    directories: list[Path] = []
     for path in paths:
         if not _is_directory(path):
-            return folders, True  # removed or replaced, then recreated
-        folders.append(path)
+            return directories, True  # removed or replaced, then recreated
+        directories.append(path)
         if is_opaque(str(path)):
-            return folders, True
-    return folders, False
+            return directories, True
+    return directories, False
 
 
 def _is_directory(path: Path) -> bool:

@@ -19,14 +19,14 @@ from msgspec.structs import replace
 
 from sampan.builder import progress
 from sampan.builder.build_spec import BuildSpec
-from sampan.builder.cache.keys import StepPlace
+from sampan.builder.cache.keys import StepLocation
 from sampan.builder.dockerfile import instructions as kinds
 from sampan.builder.dockerfile.lint import (
     LintFailed,
     LintWarning,
-    choose_checks,
     lint,
     make_warning,
+    select_rules,
 )
 from sampan.builder.dockerfile.rules import LintRule
 from sampan.builder.dockerfile.source import SourceRange
@@ -39,13 +39,13 @@ from sampan.builder.ops.source import BaseImages, BuildContext
 from sampan.builder.ops.tools import StepTools
 from sampan.builder.progress import BuildEmit, Emit, StepStarted
 from sampan.builder.results import ImageState, require_state
-from sampan.builder.solver import STEPS_IN_A_ROW, Solver
+from sampan.builder.solver import STEPS_PER_YIELD, Solver
 from sampan.builder.stage_sources import StageEnd, StageSources
 from sampan.errors import InvalidArgument, SampanError
 from sampan.lib.concurrency.tasks import TaskGroup
 from sampan.oci.platform import host_platform
 
-_OWN_SYNTAX = re.compile(r"(?:docker\.io/)?docker/dockerfile(?:-upstream)?(?:[:@]|$)")
+_BUILTIN_SYNTAX = re.compile(r"(?:docker\.io/)?docker/dockerfile(?:-upstream)?(?:[:@]|$)")
 
 
 class BuiltStage(Struct, frozen=True, kw_only=True):
@@ -55,7 +55,7 @@ class BuiltStage(Struct, frozen=True, kw_only=True):
     base: ImageState
 
 
-class _Shared(Struct, frozen=True, kw_only=True):
+class _SharedState(Struct, frozen=True, kw_only=True):
     """The state shared by a build's stages.
 
     `begin` solves an input early, and `need` builds an unplanned stage. `scopes` has the scopes of
@@ -74,16 +74,16 @@ class _Shared(Struct, frozen=True, kw_only=True):
     begin: Callable[[Vertex], object]
     need: Callable[[int], object]
 
-    def label(self, number: int, step: kinds.Instruction) -> StepStarted:
+    def make_label(self, number: int, step: kinds.Instruction) -> StepStarted:
         """Build the progress label of the instruction that is step `number` of the build."""
         where = step.where if step.where.first_line else None
-        return StepStarted(number, self.total, step.text, self.places.of(step), where)
+        return StepStarted(number, self.total, step.text, self.places.get_prefix(step), where)
 
     def open_scope(self, stage: DockerfileStage) -> StageScope:
         """Return a new scope for a stage, with the ARGs of its base stage, which must be built."""
-        below = self.spec.dockerfile.find_earlier(self.bases[stage.index], stage.index)
-        parent_scope = None if below is None else self.scopes.get(below.index)
-        scope = StageScope(self.scope) if parent_scope is None else parent_scope.for_child()
+        base_stage = self.spec.dockerfile.find_earlier(self.bases[stage.index], stage.index)
+        parent_scope = None if base_stage is None else self.scopes.get(base_stage.index)
+        scope = StageScope(self.scope) if parent_scope is None else parent_scope.copy_for_child()
         self.scopes[stage.index] = scope
         return scope
 
@@ -99,7 +99,7 @@ class StageBuilds:
     def __init__(
         self,
         spec: BuildSpec,
-        parts: StepTools,
+        tools: StepTools,
         solver: Solver,
         base_images: BaseImages,
         context: BuildContext,
@@ -108,16 +108,16 @@ class StageBuilds:
     ) -> None:
         self._spec = spec
         self._file = spec.dockerfile
-        self._target = self._file.up_to(spec.target)
-        self._parts = parts
+        self._target = self._file.resolve_target(spec.target)
+        self._tools = tools
         self._solver = solver
         self._emit = emit
-        values = list_platform_arguments(parts.platform, host_platform(), spec.target)
+        values = list_platform_arguments(tools.platform, host_platform(), spec.target)
         self._scope = GlobalScope(spec.build_args, values, self._file.escape)
         self._sources = StageSources(spec, self._scope, base_images, context)
         self._group = TaskGroup()
         self._planned: set[int] = set()
-        self._shared: _Shared | None = None
+        self._shared: _SharedState | None = None
         self._failure: Exception | None = None
 
     async def build(self) -> BuiltStage:
@@ -139,57 +139,57 @@ class StageBuilds:
     def _lint(self) -> None:
         """Emit the Dockerfile's lint warnings; raise LintFailed if they count as errors."""
         spec = self._spec
-        given = spec.build_args.get("BUILDKIT_SYNTAX")
-        syntax = given or self._file.directives.get("syntax", "")
-        if syntax and not _OWN_SYNTAX.match(syntax):
+        requested = spec.build_args.get("BUILDKIT_SYNTAX")
+        syntax = requested or self._file.directives.get("syntax", "")
+        if syntax and not _BUILTIN_SYNTAX.match(syntax):
             text = (
                 f"[Warning] the syntax {syntax} is not used: the built-in frontend is used instead"
             )
             self._emit(progress.UserNotice(text, is_warning=True))
-        linted = lint(self._file, spec.build_args, excluded=spec.excluded)
-        for warning in linted.warnings:
+        result = lint(self._file, spec.build_args, excluded=spec.excluded)
+        for warning in result.warnings:
             self._emit(make_lint_event(warning))
-        if linted.warnings and linted.is_error:
-            raise LintFailed(linted)
+        if result.warnings and result.is_error:
+            raise LintFailed(result)
 
     def _plan(self) -> list["_StageBuild"]:
         """Return the builds of the needed stages, in the order of the file; the target is last."""
         # Which stages are needed depends on base names, and these on the global ARGs.
         for arg in self._file.global_args:
             self._scope.declare(arg)
-        bases = self._sources.base_names()
-        stages = self._file.needed(self._target, bases)
+        bases = self._sources.list_base_names()
+        stages = self._file.list_required_stages(self._target, bases)
         labels = self._list_request_labels()
         sizes = [1 + len(stage.instructions) for stage in stages]
         number = len(self._file.global_args)
-        shared = _Shared(
+        shared = _SharedState(
             spec=self._spec,
             bases=bases,
             scope=self._scope,
             scopes={},
             sources=self._sources,
             places=StepNumbers(self._file, bases),
-            parts=self._parts,
+            parts=self._tools,
             solver=self._solver,
             total=number + sum(sizes) + len(labels),
-            begin=self._begin,
-            need=self._need,
+            begin=self._solve_early,
+            need=self._start_unplanned_stage,
         )
         self._shared, self._planned = shared, {stage.index for stage in stages}
-        for place, arg in enumerate(self._file.global_args, 1):
-            self._emit(shared.label(place, arg))
+        for position, arg in enumerate(self._file.global_args, 1):
+            self._emit(shared.make_label(position, arg))
         builds = []
         for stage, size in zip(stages, sizes, strict=True):
-            own = labels if stage.index == self._target else ()
+            stage_labels = labels if stage.index == self._target else ()
             emit = self._emit.stage(stage.index)
-            builds.append(_StageBuild(shared, stage, number, emit, *own))
+            builds.append(_StageBuild(shared, stage, number, emit, *stage_labels))
             number += size
         return builds
 
-    def _need(self, index: int) -> None:
+    def _start_unplanned_stage(self, index: int) -> None:
         """Build a stage that only a trigger names, and the stages that it depends on."""
         assert self._shared is not None
-        for stage in self._file.needed(index, self._shared.bases):
+        for stage in self._file.list_required_stages(index, self._shared.bases):
             if stage.index in self._planned:
                 continue
             self._planned.add(stage.index)
@@ -200,27 +200,27 @@ class StageBuilds:
             build = _StageBuild(self._shared, stage, number, emit)
             self._group.create_task(self._build_stage(build))
 
-    def _begin(self, vertex: Vertex) -> None:
+    def _solve_early(self, vertex: Vertex) -> None:
         """Start solving a vertex early, in a background task."""
-        self._group.create_task(self._solver.begin(vertex))
+        self._group.create_task(self._solver.solve_early(vertex))
 
     async def _build_stage(self, build: "_StageBuild") -> None:
         """Build one stage, and hand its result or its failure to those that wait for it."""
-        end = self._sources.ends[build.stage.index].state
+        future = self._sources.ends[build.stage.index].state
         try:
             state = await build.run()
         except asyncio.CancelledError:
-            end.cancel()
+            future.cancel()
             build.emit(progress.StepFailed("CANCELED", cancelled=True))
             raise
         except Exception as error:
-            end.cancel()
+            future.cancel()
             self._failure = self._failure or error
             message = error.message if isinstance(error, SampanError) else str(error)
             build.emit(progress.StepFailed(message))
             raise
         build.emit(progress.StageFinished(state.identity))
-        end.set_result(state)
+        future.set_result(state)
 
     def _list_request_labels(self) -> tuple[kinds.Label, ...]:
         """Return a LABEL instruction for each --label; they are appended to the target stage."""
@@ -239,7 +239,12 @@ class _StageBuild:
     """One stage. `number` counts the steps before it."""
 
     def __init__(
-        self, shared: _Shared, stage: DockerfileStage, number: int, emit: Emit, *labels: kinds.Label
+        self,
+        shared: _SharedState,
+        stage: DockerfileStage,
+        number: int,
+        emit: Emit,
+        *labels: kinds.Label,
     ) -> None:
         self.stage = stage
         self.emit = emit
@@ -247,14 +252,14 @@ class _StageBuild:
         self._shared = shared
         self._number = number
         self._instructions = (*stage.instructions, *labels)
-        self._steps: list[StepPlace] = []  # of the chain's vertices
+        self._steps: list[StepLocation] = []  # of the chain's vertices
 
     async def run(self) -> ImageState:
         """Resolve the base, lower and solve all instructions, and return the final image."""
         shared = self._shared
         stage = self.stage
         self.emit(self._count_step(stage.base))
-        base = shared.sources.base(stage)
+        base = shared.sources.resolve_base(stage)
         self.base = state = require_state(await shared.solver.solve(base, self.emit))
         self._check_platform(stage, state)
         lowering = Lowering(base, state.spec, shared.open_scope(stage), shared.parts)
@@ -263,7 +268,7 @@ class _StageBuild:
         for instruction in self._instructions:
             lowering.label = self._count_step(instruction)
             self._lower(lowering, instruction)
-            if self._number % STEPS_IN_A_ROW == 0:
+            if self._number % STEPS_PER_YIELD == 0:
                 await asyncio.sleep(0)
         for other in {other: None for vertex in lowering.chain for other in vertex.inputs[1:]}:
             shared.begin(other)
@@ -274,11 +279,11 @@ class _StageBuild:
             raise InvalidArgument("No image was generated. Is your Dockerfile empty?")
         return state
 
-    def _warn(self, rule: LintRule, where: SourceRange, *facts: object) -> None:
+    def _warn(self, rule: LintRule, where: SourceRange, *message_args: object) -> None:
         """Emit a build-time lint warning if its rule is enabled."""
-        checks = choose_checks(self._shared.spec.dockerfile, self._shared.spec.build_args)
-        if checks.wants(rule):
-            self.emit(make_lint_event(make_warning(rule, where, *facts)))
+        checks = select_rules(self._shared.spec.dockerfile, self._shared.spec.build_args)
+        if checks.is_enabled(rule):
+            self.emit(make_lint_event(make_warning(rule, where, *message_args)))
 
     def _check_platform(self, stage: DockerfileStage, state: ImageState) -> None:
         """Warn if the base image is for another platform, unless FROM asked for one."""
@@ -295,7 +300,7 @@ class _StageBuild:
     def _count_step(self, instruction: kinds.Instruction) -> StepStarted:
         """Advance the step counter and return the instruction's progress label."""
         self._number += 1
-        return self._shared.label(self._number, instruction)
+        return self._shared.make_label(self._number, instruction)
 
     def _lower(
         self, lowering: Lowering, instruction: kinds.Instruction, *, triggered: bool = False
@@ -305,7 +310,7 @@ class _StageBuild:
         shared = self._shared
 
         def find_source(name: str) -> Vertex:
-            vertex = shared.sources.source(name, index, triggered=triggered)
+            vertex = shared.sources.resolve_source(name, index, triggered=triggered)
             if triggered and isinstance(vertex.op, StageEnd):
                 shared.need(shared.sources.ends.index(vertex.op))
             return vertex
@@ -316,10 +321,10 @@ class _StageBuild:
             if lowering.label is not None:  # identify the failed step
                 self.emit(lowering.label)
             raise
-        for name, near in lowering.take_undefined():
+        for name, suggestion in lowering.take_undefined():
             if instruction.where.first_line:
-                self._warn(LintRule.UndefinedVar, instruction.where, name, near)
-        step = StepPlace(
+                self._warn(LintRule.UndefinedVar, instruction.where, name, suggestion)
+        step = StepLocation(
             build=f"{shared.spec.name}\0{shared.spec.filename}",
             stage=self.stage.name or str(index),
             index=len(self._steps),

@@ -10,14 +10,20 @@ from sampan.builder.build_spec import BuildSpec
 from sampan.builder.dockerfile.stages import DockerfileStage
 from sampan.builder.graph import Uncached, Vertex
 from sampan.builder.lower.scope import GlobalScope
-from sampan.builder.named_contexts import ContextImage, FilesAsBase, Named, NamedFiles, NamedSources
+from sampan.builder.named_contexts import (
+    ContextImage,
+    FilesAsBase,
+    NamedContext,
+    NamedFiles,
+    NamedSources,
+)
 from sampan.builder.ops.source import (
     BadFrom,
     BaseImages,
     BuildContext,
     ContextSource,
+    ExistingState,
     ImageSource,
-    KnownState,
 )
 from sampan.builder.progress import Emit
 from sampan.builder.results import ImageState, VertexResult
@@ -47,14 +53,14 @@ class StageSources:
         self._file = spec.dockerfile
         self._scope = scope
         self._base_images = base_images
-        self._context = Vertex(ContextSource(context, whole=False), shows_result=False)
-        self._whole_context = Vertex(ContextSource(context, whole=True), shows_result=False)
+        self._context = Vertex(ContextSource(context, include_all=False), shows_result=False)
+        self._full_context = Vertex(ContextSource(context, include_all=True), shows_result=False)
         self._named = NamedSources(spec.named)
         self._images: dict[str, Vertex] = {}
         self.ends = [StageEnd() for _ in self._file.stages]
-        self._ends = [Vertex(op, shows_result=False) for op in self.ends]
+        self._end_vertices = [Vertex(op, shows_result=False) for op in self.ends]
 
-    def base_names(self) -> list[str]:
+    def list_base_names(self) -> list[str]:
         """Return the expanded base names of all stages, "" for one that can't be expanded."""
         names = []
         for stage in self._file.stages:
@@ -64,7 +70,7 @@ class StageSources:
                 names.append("")  # reported only if the stage is needed
         return names
 
-    def base(self, stage: DockerfileStage) -> Vertex:
+    def resolve_base(self, stage: DockerfileStage) -> Vertex:
         """Return the vertex that a stage's FROM names. Raises InvalidArgument, FilesAsBase."""
         name = self._scope.expand(stage.base.base)
         if not name:
@@ -76,49 +82,57 @@ class StageSources:
             return self._lower_named(named)
         earlier = self._file.find_earlier(name, stage.index)
         if earlier is not None:
-            return self._ends[earlier.index]
+            return self._end_vertices[earlier.index]
         if name == SCRATCH:
-            return Vertex(KnownState(), shows_result=False)
+            return Vertex(ExistingState(), shows_result=False)
         platform = self._spec.platform
         if stage.base.platform:
             text = self._scope.expand(stage.base.platform)
             platform = parse_platform(text) if text else platform
         return self._get_image(name, platform)
 
-    def _get_image(self, name: str, platform: Platform | None, *, flag: bool = False) -> Vertex:
+    def _get_image(
+        self, name: str, platform: Platform | None, *, is_from_flag: bool = False
+    ) -> Vertex:
         """Return the image's shared vertex; `is_from_flag` means that --from names it."""
-        key = f"{name} {platform or ''} {flag}"
+        key = f"{name} {platform or ''} {is_from_flag}"
         if key not in self._images:
             source = ImageSource(
-                self._base_images, name, platform=platform, pull=self._spec.pull, is_from_flag=flag
+                self._base_images,
+                name,
+                platform=platform,
+                pull=self._spec.pull,
+                is_from_flag=is_from_flag,
             )
             self._images[key] = Vertex(source, shows_result=False)
         return self._images[key]
 
-    def _lower_named(self, named: Named, *, whole: bool = True) -> Vertex:
+    def _lower_named(self, named: NamedContext, *, include_all: bool = True) -> Vertex:
         """Return the vertex for a named build context: an image, files or a known state."""
         match named:
             case ContextImage():
                 return self._get_image(named.reference, self._spec.platform)
             case NamedFiles():
-                return Vertex(ContextSource(named.context, whole=whole), shows_result=False)
+                return Vertex(
+                    ContextSource(named.context, include_all=include_all), shows_result=False
+                )
             case _:
-                return Vertex(KnownState(named.state), shows_result=False)
+                return Vertex(ExistingState(named.state), shows_result=False)
 
-    def source(self, name: str, before: int, *, triggered: bool) -> Vertex:
+    def resolve_source(self, name: str, before: int, *, triggered: bool) -> Vertex:
         """Return the vertex for `--from=name` in the stage `before`; for "", the build context.
 
         With `triggered` (ONBUILD), a context includes all its files. Raises BadFrom for an invalid
         stage index.
         """
         if not name:
-            return self._whole_context if triggered else self._context
+            return self._full_context if triggered else self._context
         named = self._named.find(name)
         if named is not None:
-            return self._lower_named(named, whole=triggered)
+            return self._lower_named(named, include_all=triggered)
         earlier = self._file.find_source(name, before)
         if earlier is not None:
-            return self._ends[earlier.index]
+            return self._end_vertices[earlier.index]
         if name.isdecimal():
             raise BadFrom(name, "index out of bounds")
-        return self._get_image(name, self._spec.platform, flag=True)
+        return self._get_image(name, self._spec.platform, is_from_flag=True)

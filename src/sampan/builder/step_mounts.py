@@ -30,7 +30,7 @@ from msgspec.structs import replace
 from sampan.builder.cache.mounts import CacheMounts, CacheMountSpec
 from sampan.builder.dockerfile.run_mounts import MountKind, RunMount
 from sampan.builder.executor import StepMount
-from sampan.builder.files.placement import lay_out
+from sampan.builder.files.placement import materialize
 from sampan.builder.files.trees import FileTree, resolve
 from sampan.builder.results import ImageState, SourceFiles, VertexResult, require_state
 from sampan.builder.secrets import ClientSecrets
@@ -42,8 +42,8 @@ from sampan.linux import mounts
 from sampan.linux.beneath import open_beneath
 
 _AGENT_VARIABLE = "SSH_AUTH_SOCK"
-_SECRET_LIMIT_BYTES = 500 << 10  # as BuildKit
-_OWN_FS = mounts.KernelMount(
+_MAX_SECRET_BYTES = 500 << 10  # as BuildKit
+_STEP_TMPFS = mounts.KernelMount(
     "tmpfs", "tmpfs", ("mode=0700", "size=64m", "nosuid", "nodev", "noexec")
 )
 
@@ -53,7 +53,7 @@ class SecretMissing(NotFound):
         super().__init__(f"secret {name}: not found")
 
 
-class SourceNotThere(InvalidArgument):
+class MountSourceNotFound(InvalidArgument):
     def __init__(self, path: str) -> None:
         super().__init__(
             "failed to compute cache key: failed to calculate checksum of ref: "
@@ -83,11 +83,11 @@ class ReadyMounts(Struct):
 def find_source(tree: FileTree, path: str) -> tuple[str, bool]:
     """Return the resolved path of a mount's source, and whether it is a directory.
 
-    Raises SourceNotThere.
+    Raises MountSourceNotFound.
     """
     resolved = resolve(tree, path.strip("/"))
     if resolved is None or resolved.entry.kind not in {TarKind.REGULAR, TarKind.DIRECTORY}:
-        raise SourceNotThere(path.strip("/"))
+        raise MountSourceNotFound(path.strip("/"))
     return resolved.path, resolved.entry.kind is TarKind.DIRECTORY
 
 
@@ -95,31 +95,37 @@ class StepMounts:
     """Makes the mounts of steps of one build."""
 
     def __init__(
-        self, workspaces: Workspaces, cache_mounts: CacheMounts, namespace: str, lent: ClientSecrets
+        self,
+        workspaces: Workspaces,
+        cache_mounts: CacheMounts,
+        namespace: str,
+        client_secrets: ClientSecrets,
     ) -> None:
         self._workspaces = workspaces
         self._workers = workspaces.workers
         self._cache_mounts = cache_mounts
         self._namespace = namespace
-        self._lent = lent
+        self._client_secrets = client_secrets
 
     @asynccontextmanager
-    async def prepared(
+    async def prepare(
         self, planned: Sequence[PlannedMount], inputs: Sequence[VertexResult]
     ) -> AsyncIterator[ReadyMounts]:
         """Yield a step's mounts and variables; unmount and release everything at the end.
 
-        Raises SourceNotThere, SecretMissing, NotFound.
+        Raises MountSourceNotFound, SecretMissing, NotFound.
         """
         ready = ReadyMounts()
         if not planned:
             yield ready
             return
         async with AsyncExitStack() as stack:
-            own = await self._mount_tmpfs(stack)
-            for number, planned_mount in enumerate(sorted(planned, key=_rank)):
+            tmpfs = await self._mount_tmpfs(stack)
+            for number, planned_mount in enumerate(sorted(planned, key=_sort_key)):
                 source = inputs[planned_mount.source] if planned_mount.source else None
-                await self._add(ready, planned_mount.mount, source, own / str(number), stack)
+                await self._add_mount(
+                    ready, planned_mount.mount, source, tmpfs / str(number), stack
+                )
                 if planned_mount.output is not None:  # of a writable bind of a state
                     ready.kept[planned_mount.output] = ready.written[planned_mount.mount.target]
             ready.mounts.sort(key=lambda mount: mount.target.count("/"))
@@ -128,12 +134,12 @@ class StepMounts:
     async def _mount_tmpfs(self, stack: AsyncExitStack) -> Path:
         path = await self._make_scratch("mounts-", stack)
 
-        async def leave() -> None:
+        async def unmount() -> None:
             await self._workers.run(mounts.unmount_below, path)
 
         # Register cleanup first: the mount completes even if the build is cancelled.
-        stack.push_async_callback(run_shielded, leave, what="mounts of a build step")
-        await self._workers.run(mounts.mount_one, _OWN_FS, path)
+        stack.push_async_callback(run_shielded, unmount, what="mounts of a build step")
+        await self._workers.run(mounts.mount_one, _STEP_TMPFS, path)
         return path
 
     async def _make_scratch(self, prefix: str, stack: AsyncExitStack) -> Path:
@@ -145,32 +151,32 @@ class StepMounts:
         )
         return path
 
-    async def _add(
+    async def _add_mount(
         self,
         ready: ReadyMounts,
         mount: RunMount,
         source: VertexResult | None,
-        own: Path,
+        mount_path: Path,
         stack: AsyncExitStack,
     ) -> None:
         """Prepare one mount and add it to `ready`; `mount_path` is in the step's tmpfs."""
         step_mount: StepMount | None
         match mount.kind:
             case MountKind.BIND:
-                path = await self._prepare_bind(ready, mount, source, own, stack)
+                path = await self._prepare_bind(ready, mount, source, mount_path, stack)
                 step_mount = StepMount(
                     target=mount.target,
                     source=path,
                     readonly=mount.readonly,
-                    shifted=not _is_plain(mount, source),
+                    shifted=not _is_plain_directory(mount, source),
                 )
             case MountKind.CACHE:
-                path = await self._acquire_cache(ready, mount, source, own, stack)
+                path = await self._acquire_cache(ready, mount, source, mount_path, stack)
                 step_mount = StepMount(target=mount.target, source=path, readonly=mount.readonly)
             case MountKind.TMPFS:
                 step_mount = StepMount(target=mount.target, size_bytes=mount.size_bytes)
             case MountKind.SECRET:
-                step_mount = await self._prepare_secret(ready, mount, own)
+                step_mount = await self._prepare_secret(ready, mount, mount_path)
             case MountKind.SSH:
                 step_mount = await self._prepare_agent(ready, mount)
         if step_mount is not None:
@@ -183,7 +189,7 @@ class StepMounts:
         ready: ReadyMounts,
         mount: RunMount,
         source: VertexResult | None,
-        own: Path,
+        mount_path: Path,
         stack: AsyncExitStack,
     ) -> Path:
         """Make the source of a bind mount available, and return its path on the host."""
@@ -191,23 +197,27 @@ class StepMounts:
             return await self._copy_context(mount, source.tree, stack)
         state = ImageState() if source is None else require_state(source)
         if mount.readonly:
-            tree = await stack.enter_async_context(self._workspaces.readable(state, shown=True))
+            tree = await stack.enter_async_context(
+                self._workspaces.readable(state, for_container=True)
+            )
             root = tree.root
         else:
-            work = await stack.enter_async_context(self._workspaces.writable(state, shown=True))
+            work = await stack.enter_async_context(
+                self._workspaces.writable(state, for_container=True)
+            )
             root = work.path
             ready.written[mount.target] = work
-        return await self._workers.run(_hold, root, mount.source, own)
+        return await self._workers.run(_pin_path, root, mount.source, mount_path)
 
     async def _copy_context(self, mount: RunMount, tree: FileTree, stack: AsyncExitStack) -> Path:
         """Copy files of the context into a directory of this step, which it may write to."""
-        folder = await self._make_scratch("bind-", stack)
+        directory = await self._make_scratch("bind-", stack)
 
-        def work() -> Path:
+        def copy_files() -> Path:
             path, _ = find_source(tree, mount.source)
-            return lay_out(tree, path, folder / "files")
+            return materialize(tree, path, directory / "files")
 
-        return await self._workers.run(work)
+        return await self._workers.run(copy_files)
 
     # --- cache ------------------------------------------------------------------------------
 
@@ -216,11 +226,11 @@ class StepMounts:
         ready: ReadyMounts,
         mount: RunMount,
         source: VertexResult | None,
-        own: Path,
+        mount_path: Path,
         stack: AsyncExitStack,
     ) -> Path:
         """Hold a cache for the step, once even if it has two targets; return the path to bind."""
-        wish = CacheMountSpec(
+        spec = CacheMountSpec(
             id=mount.id,
             namespace=self._namespace,
             sharing=mount.sharing,
@@ -231,53 +241,55 @@ class StepMounts:
         if source is not None:
             # A cache seeded from an image gets a new identity when the image changes.
             origin = require_state(source)
-            wish = replace(wish, origin=origin.identity)
+            spec = replace(spec, origin=origin.identity)
             tree = await stack.enter_async_context(self._workspaces.readable(origin))
 
             def fill(path: Path) -> None:
-                lay_out(tree, "", path)
+                materialize(tree, "", path)
 
-        path = ready.caches.get(wish.key)
+        path = ready.caches.get(spec.key)
         if path is None:
-            path = await stack.enter_async_context(self._cache_mounts.acquire(wish, fill))
-            ready.caches[wish.key] = path
+            path = await stack.enter_async_context(self._cache_mounts.acquire(spec, fill))
+            ready.caches[spec.key] = path
         if not mount.source.strip("/"):
             return path
-        return await self._workers.run(_hold, path, mount.source, own)
+        return await self._workers.run(_pin_path, path, mount.source, mount_path)
 
     # --- secrets and agents -----------------------------------------------------------------
 
     async def _prepare_secret(
-        self, ready: ReadyMounts, mount: RunMount, own: Path
+        self, ready: ReadyMounts, mount: RunMount, mount_path: Path
     ) -> StepMount | None:
         """Provide a secret as a variable or as a file; return the file's mount, or None."""
-        value = await self._lent.secrets.get(mount.id)
+        value = await self._client_secrets.secrets.get(mount.id)
         if value is None:
             if mount.required:
                 raise SecretMissing(mount.id)
             return None
-        if len(value) > _SECRET_LIMIT_BYTES:
+        if len(value) > _MAX_SECRET_BYTES:
             raise InvalidArgument(f"invalid secret size {len(value)}: {mount.id}")
         if mount.env:
             ready.env[mount.env] = value.decode("utf-8", "surrogateescape")
         if not mount.target:
             return None
-        await self._workers.run(own.write_bytes, value)
-        await self._workers.run(self._give, own, mount, 0o400)
-        return StepMount(target=mount.target, source=own, readonly=True, guarded=True, shifted=True)
+        await self._workers.run(mount_path.write_bytes, value)
+        await self._workers.run(self._set_owner_and_mode, mount_path, mount, 0o400)
+        return StepMount(
+            target=mount.target, source=mount_path, readonly=True, guarded=True, shifted=True
+        )
 
     async def _prepare_agent(self, ready: ReadyMounts, mount: RunMount) -> StepMount | None:
         """Return the mount of an ssh agent's socket, or None if an optional one is absent."""
-        socket = await self._lent.ssh.open(mount.id)
+        socket = await self._client_secrets.ssh.open(mount.id)
         if socket is None:
             if mount.required:
                 raise NotFound(f'no SSH key "{mount.id}" forwarded from the client')
             return None
-        await self._workers.run(self._give, socket, mount, 0o600)
+        await self._workers.run(self._set_owner_and_mode, socket, mount, 0o600)
         ready.env.setdefault(_AGENT_VARIABLE, mount.target)
         return StepMount(target=mount.target, source=socket, guarded=True, shifted=True)
 
-    def _give(self, path: Path, mount: RunMount, mode: int) -> None:
+    def _set_owner_and_mode(self, path: Path, mount: RunMount, mode: int) -> None:
         """Set the owner and mode that the mount asks for; `mode` is the default."""
         owner = (mount.uid or 0, mount.gid or 0)
         ids = self._workspaces.ids
@@ -285,7 +297,7 @@ class StepMounts:
         path.chmod(mode if mount.mode is None else mount.mode & 0o7777)
 
 
-def _rank(planned: PlannedMount) -> tuple[bool, str]:
+def _sort_key(planned: PlannedMount) -> tuple[bool, str]:
     """Return a sort key that puts cache mounts last, ordered by id.
 
     A fixed order prevents deadlocks on locked caches. Acquiring caches last avoids holding them
@@ -295,33 +307,33 @@ def _rank(planned: PlannedMount) -> tuple[bool, str]:
     return is_cache, planned.mount.id if is_cache else ""
 
 
-def _is_plain(mount: RunMount, source: VertexResult | None) -> bool:
+def _is_plain_directory(mount: RunMount, source: VertexResult | None) -> bool:
     """Return whether a bind's source is a plain directory, rather than mounted layers."""
     if isinstance(source, SourceFiles):
         return True
     return mount.readonly and (source is None or require_state(source).chain_id is None)
 
 
-def _hold(root: Path, path: str, own: Path) -> Path:
+def _pin_path(root: Path, path: str, mount_path: Path) -> Path:
     """Pin `path` within `root` by bind-mounting it at `mount_path`; return the path to use.
 
-    Returns `root` itself for an empty path. Raises SourceNotThere.
+    Returns `root` itself for an empty path. Raises MountSourceNotFound.
     """
     if not path.strip("/"):
         return root
     try:
-        held = open_beneath(root, path, os.O_PATH)
+        descriptor = open_beneath(root, path, os.O_PATH)
     except OSError as error:
-        raise SourceNotThere(path.strip("/")) from error
+        raise MountSourceNotFound(path.strip("/")) from error
     try:
-        mode = os.fstat(held).st_mode
+        mode = os.fstat(descriptor).st_mode
         if stat.S_ISDIR(mode):
-            own.mkdir()
+            mount_path.mkdir()
         elif stat.S_ISREG(mode):
-            own.touch()
+            mount_path.touch()
         else:
-            raise SourceNotThere(path.strip("/"))
-        mounts.bind(Path(f"/proc/self/fd/{held}"), own)
+            raise MountSourceNotFound(path.strip("/"))
+        mounts.bind(Path(f"/proc/self/fd/{descriptor}"), mount_path)
     finally:
-        os.close(held)
-    return own
+        os.close(descriptor)
+    return mount_path

@@ -29,7 +29,7 @@ from msgspec.structs import replace
 
 from sampan.builder.exporters import NewLayer, extend_chain
 from sampan.builder.files.directory import DirectoryTree
-from sampan.builder.files.new_folders import NewFolders
+from sampan.builder.files.new_folders import NewDirectories
 from sampan.builder.files.trees import FileTree
 from sampan.builder.results import ImageState, SourceFiles, VertexResult, require_state
 from sampan.lib.concurrency.cleanup import run_shielded
@@ -63,25 +63,25 @@ class Workspace(Collaborator):
     key: SnapshotKey = field(default_factory=make_snapshot_key)
     ids: IdMap | None = None  # the user namespace of the processes that use the files
     _committed: bool = False
-    _below: tuple[str, ...] = ()
+    _extra_lowers: tuple[str, ...] = ()
     _stubs: list[str] = field(default_factory=list)
 
-    async def commit(self, later: NewFolders | None = None) -> NewLayer | None:
+    async def commit(self, deferred: NewDirectories | None = None) -> NewLayer | None:
         """Unmount the snapshot and commit it as a layer; return None if nothing changed.
 
-        The deferred directories in `later` are filled while the layer is written.
+        The deferred directories in `deferred` are filled while the layer is written.
         """
-        return await self.owner.workers.run(self._commit, later)
+        return await self.owner.workers.run(self._commit, deferred)
 
-    def set_aside(self) -> None:
+    def detach(self) -> None:
         """Unmount and retain the snapshot; the caller becomes responsible for removing it."""
         mounts.unmount(self.path, lazy=True)
         self._committed = True
 
-    def open(self, below: tuple[str, ...]) -> None:
+    def open(self, extra_lowers: tuple[str, ...]) -> None:
         """Prepare and mount the snapshot, with `extra_lowers` as the lowest layers."""
         self.owner.snapshots.prepare(self.key, self.state.chain_id)
-        self._mount(below)
+        self._mount(extra_lowers)
 
     def open_as_root(self, scaffold: Path) -> None:
         """Prepare and mount the snapshot as a container's root file system.
@@ -89,10 +89,10 @@ class Workspace(Collaborator):
         A symlink at /dev, /proc or /sys is hidden by a directory, which `commit` removes again.
         """
         self.open((str(scaffold),))
-        with self.acting():
+        with self.acting_as_root():
             self._stubs += replace_kernel_mount_points(self.path)
 
-    def acting(self) -> AbstractContextManager[None]:
+    def acting_as_root(self) -> AbstractContextManager[None]:
         """Return a context in which the calling thread creates files as the step's root user."""
         return act_as(self.ids.root if self.ids else None)
 
@@ -103,7 +103,7 @@ class Workspace(Collaborator):
         mount point there, it is created in the step's layer, and `commit` removes it if it is still
         empty.
         """
-        with self.acting():
+        with self.acting_as_root():
             self._add_mount_points(points)
 
     def _add_mount_points(self, points: Sequence[tuple[str, bool]]) -> None:
@@ -111,32 +111,32 @@ class Workspace(Collaborator):
         missing = [point for point in points if not _exists(self.path, point[0])]
         if not missing:
             return
-        folder = self.owner.make_directory("stubs-")
+        directory = self.owner.make_directory("stubs-")
         for path, is_directory in missing:
-            inside = "/" + str(resolve_beneath(self.path, path).relative_to(self.path))
-            _make_stub(folder, inside, is_directory=is_directory)
+            resolved = "/" + str(resolve_beneath(self.path, path).relative_to(self.path))
+            _make_stub(directory, resolved, is_directory=is_directory)
         mounts.unmount(self.path, lazy=True)
-        self._mount((str(folder), *self._below))
+        self._mount((str(directory), *self._extra_lowers))
         for path, is_directory in missing:
             if not _exists(self.path, path):
                 self._stubs += _make_stub(self.path, path, is_directory=is_directory)
 
-    def _mount(self, below: tuple[str, ...]) -> None:
+    def _mount(self, extra_lowers: tuple[str, ...]) -> None:
         """Mount the snapshot, with `extra_lowers` as additional lowest overlay layers."""
-        self._below = below
+        self._extra_lowers = extra_lowers
         # Volatile is safe: a crashed build's snapshot is deleted, and a committed layer is synced.
         snapshots = self.owner.snapshots
-        wanted = snapshots.mounts(self.key, volatile=True, shifted=self.ids is not None)
-        if below:
+        snapshot_mounts = snapshots.mounts(self.key, volatile=True, shifted=self.ids is not None)
+        if extra_lowers:
             # Provide the runtime's mount points from below the image's layers, so that they do not
             # end up in the step's layer.
-            wanted = [
-                replace(mount, lowers=(*mount.lowers, *below))
+            snapshot_mounts = [
+                replace(mount, lowers=(*mount.lowers, *extra_lowers))
                 if mount.fstype == "overlay"
                 else mount
-                for mount in wanted
+                for mount in snapshot_mounts
             ]
-        mounts.mount_all(wanted, self.path)
+        mounts.mount_all(snapshot_mounts, self.path)
 
     def close(self) -> None:
         """Unmount the snapshot, and remove it unless it was committed."""
@@ -144,7 +144,7 @@ class Workspace(Collaborator):
         if not self._committed:
             self.owner.snapshots.remove(self.key)
 
-    def _commit(self, later: NewFolders | None) -> NewLayer | None:
+    def _commit(self, deferred: NewDirectories | None) -> NewLayer | None:
         """Unmount the snapshot and store its changes as a layer; None if it has none."""
         mounts.unmount(self.path, lazy=True)  # a backup may have a file open
         snapshots = self.owner.snapshots
@@ -153,7 +153,9 @@ class Workspace(Collaborator):
         _remove_stubs(upper, self._stubs)
         if not any(upper.iterdir()):
             return None
-        fill = partial(later.fill, upper, snapshots.early_sync.note_written) if later else None
+        fill = (
+            partial(deferred.fill, upper, snapshots.early_sync.note_written) if deferred else None
+        )
         with content.writer() as writer:
             epoch_ns = self.owner.epoch_ns
             usage = Usage(*write_layer(upper, writer, latest_ns=epoch_ns, is_still=True, fill=fill))
@@ -161,9 +163,9 @@ class Workspace(Collaborator):
             # Lease first, so that garbage collection can't delete the blob once it is visible.
             self.owner.lease.add_content(digest)
             info = writer.commit()
-        name = extend_chain(self.state, digest)
-        self.owner.lease.add_snapshot(SnapshotKey(name))
-        snapshots.commit(self.key, name, usage)
+        chain_id = extend_chain(self.state, digest)
+        self.owner.lease.add_snapshot(SnapshotKey(chain_id))
+        snapshots.commit(self.key, chain_id, usage)
         self._committed = True
         blob = Descriptor(mediaType=DOCKER_LAYER, digest=digest, size=info.size_bytes)
         return NewLayer(digest, blob, usage.size_bytes)
@@ -177,20 +179,20 @@ def _make_stub(root: Path, path: str, *, is_directory: bool) -> list[str]:
     """Make a mount point; return the relative paths that were made, outermost first."""
     parts = resolve_beneath(root, path).relative_to(root).parts
     paths = ["/".join(parts[: length + 1]) for length in range(len(parts))]
-    made = [candidate for candidate in paths if not os.path.lexists(root / candidate)]
+    created = [candidate for candidate in paths if not os.path.lexists(root / candidate)]
     os.close(open_target_beneath(root, path, directory=is_directory))
-    return made
+    return created
 
 
-def _remove_stubs(upper: Path, made: Sequence[str]) -> None:
+def _remove_stubs(upper: Path, created: Sequence[str]) -> None:
     """Remove the mount points that are still empty, innermost first.
 
     Symlinks are not followed: the step may have swapped them in for directories (CVE-2024-23652).
     """
-    for path in reversed(made):
-        folder, _, name = path.rpartition("/")
+    for path in reversed(created):
+        directory, _, name = path.rpartition("/")
         try:
-            parent = _open_folder(upper, folder)
+            parent = _open_directory(upper, directory)
         except OSError:
             continue
         try:
@@ -205,7 +207,7 @@ def _remove_stubs(upper: Path, made: Sequence[str]) -> None:
             os.close(parent)
 
 
-def _open_folder(root: Path, path: str) -> int:
+def _open_directory(root: Path, path: str) -> int:
     """Open a directory below `root` without following links; return its descriptor."""
     flags = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC
     current = os.open(root, flags)
@@ -239,7 +241,7 @@ class Workspaces(StoreUser, kw_only=True):
 
     @asynccontextmanager
     async def writable(
-        self, state: ImageState, *, runs: bool = False, shown: bool = False
+        self, state: ImageState, *, as_rootfs: bool = False, for_container: bool = False
     ) -> AsyncIterator[Workspace]:
         """Mount a new writable snapshot over `state`; remove it on exit unless committed.
 
@@ -247,16 +249,16 @@ class Workspaces(StoreUser, kw_only=True):
         container.
         """
         path = Path(await self.workers.run(tempfile.mkdtemp, prefix="rootfs-", dir=self.scratch))
-        work = Workspace(self, state, path, ids=self.ids if runs or shown else None)
+        work = Workspace(self, state, path, ids=self.ids if as_rootfs or for_container else None)
         try:
-            if runs:
+            if as_rootfs:
                 scaffold = await self.workers.run(self._ensure_scaffold)
                 await self.workers.run(work.open_as_root, scaffold)
             else:
                 await self.workers.run(work.open, ())
             yield work
         finally:
-            await self._put_away(path, work.close)
+            await self._clean_up(path, work.close)
 
     @asynccontextmanager
     async def stacked(self, state: ImageState) -> AsyncIterator[Workspace]:
@@ -267,9 +269,11 @@ class Workspaces(StoreUser, kw_only=True):
             path = await self.workers.run(self.snapshots.upper, key)
             yield Workspace(self, state, path, key=key)
         finally:
-            await run_shielded(lambda: self.workers.run(self._forget, key), what="build workspace")
+            await run_shielded(
+                lambda: self.workers.run(self._remove_snapshot, key), what="build workspace"
+            )
 
-    def _forget(self, key: SnapshotKey) -> None:
+    def _remove_snapshot(self, key: SnapshotKey) -> None:
         """Remove a snapshot, unless it was committed under another name."""
         with suppress(SnapshotNotFound):
             self.snapshots.remove(key)
@@ -292,10 +296,10 @@ class Workspaces(StoreUser, kw_only=True):
         return NewLayer(layer.diff_id, layer.blob, size_bytes)
 
     def readable(
-        self, state: ImageState, *, shown: bool = False
+        self, state: ImageState, *, for_container: bool = False
     ) -> AbstractAsyncContextManager[DirectoryTree]:
         """Mount a finished state read-only; `for_container` applies the user namespace mapping."""
-        return self.readable_chain(state.chain_id, shown=shown)
+        return self.readable_chain(state.chain_id, for_container=for_container)
 
     @asynccontextmanager
     async def open_tree(self, source: VertexResult) -> AsyncIterator[FileTree]:
@@ -308,20 +312,20 @@ class Workspaces(StoreUser, kw_only=True):
 
     @asynccontextmanager
     async def readable_chain(
-        self, chain_id: ChainId | None, *, shown: bool = False
+        self, chain_id: ChainId | None, *, for_container: bool = False
     ) -> AsyncIterator[DirectoryTree]:
         """Mount a chain of layers read-only; None gives an empty directory."""
         path = Path(await self.workers.run(tempfile.mkdtemp, prefix="source-", dir=self.scratch))
         try:
             if chain_id is not None:
-                look = partial(self.snapshots.mounts, chain_id, shifted=shown)
-                wanted = await self.workers.run(look)
-                await self.workers.run(mounts.mount_all, wanted, path)
+                get_mounts = partial(self.snapshots.mounts, chain_id, shifted=for_container)
+                snapshot_mounts = await self.workers.run(get_mounts)
+                await self.workers.run(mounts.mount_all, snapshot_mounts, path)
             yield DirectoryTree(path)
         finally:
-            await self._put_away(path, lambda: mounts.unmount(path, lazy=True))
+            await self._clean_up(path, lambda: mounts.unmount(path, lazy=True))
 
-    async def _put_away(self, path: Path, close: Callable[[], None]) -> None:
+    async def _clean_up(self, path: Path, close: Callable[[], None]) -> None:
         """Call `close` and remove the empty directory `path`, even if cancelled."""
 
         def work() -> None:
@@ -347,8 +351,8 @@ class Workspaces(StoreUser, kw_only=True):
     def _make_scaffold(self) -> Path:
         """Create a directory with the mount points that every container needs."""
         root = self.scratch / "scaffold"
-        for folder in ("dev", "etc", "proc", "sys"):
-            (root / folder).mkdir(parents=True, mode=0o755)
+        for directory in ("dev", "etc", "proc", "sys"):
+            (root / directory).mkdir(parents=True, mode=0o755)
         for name in ("hostname", "hosts", "resolv.conf"):
             (root / "etc" / name).touch(mode=0o644)
         (root / ".dockerenv").touch(mode=0o755)

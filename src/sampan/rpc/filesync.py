@@ -51,7 +51,7 @@ class SenderFailed(InvalidArgument):
 class ReceiverSink(Protocol):
     """The destination of the files that a `FileReceiver` gets."""
 
-    def recall(self, said: bytes, /) -> bool:
+    def reuse_cached(self, said: bytes, /) -> bool:
         """Return whether the entry in this raw STAT message is cached, with its content.
 
         Called for every message, in order. For an entry that isn't cached, `announce` is called
@@ -63,8 +63,8 @@ class ReceiverSink(Protocol):
         """Record an entry; return its number if its content is wanted."""
         ...
 
-    def data(self, index: int, chunk: bytes, /) -> object: ...
-    def end(self, index: int) -> None: ...
+    def write(self, index: int, chunk: bytes, /) -> object: ...
+    def finish_file(self, index: int) -> None: ...
 
 
 class FileSender:
@@ -173,7 +173,7 @@ class FileReceiver:
         """Process the peer's packets until the transfer ends; raise SessionLost if it breaks."""
         while (message := await self._exchange.receive()) is not None:
             self._size_bytes += len(message)
-            if self._sink.recall(message):
+            if self._sink.reuse_cached(message):
                 continue
             finished = self._take(decode(Packet, message), message)
             self._on_progress(self._size_bytes)
@@ -188,9 +188,9 @@ class FileReceiver:
                 self._announce(packet.stat, message)
             case PacketType.DATA:
                 if packet.data:
-                    self._sink.data(packet.ID, packet.data)
+                    self._sink.write(packet.ID, packet.data)
                 else:
-                    self._sink.end(packet.ID)
+                    self._sink.finish_file(packet.ID)
                     self._wanted -= 1
             case PacketType.ERR:
                 raise SenderFailed(packet.data.decode("utf-8", "replace"))

@@ -15,9 +15,15 @@ import pytest
 from sampan.builder.files.context import read_context
 from sampan.builder.files.directory import DirectoryTree
 from sampan.builder.files.modes import parse_mode
-from sampan.builder.files.placement import CopyFailed, CopyRules, ManySources, lay_out, place
+from sampan.builder.files.placement import (
+    CopyFailed,
+    CopyRules,
+    ManySources,
+    copy_selected,
+    materialize,
+)
 from sampan.builder.files.selection import SourceMissing, select, select_with_parents
-from sampan.builder.step_mounts import SourceNotThere, find_source
+from sampan.builder.step_mounts import MountSourceNotFound, find_source
 from sampan.errors import InvalidArgument, SampanError
 from support.tarballs import bare, folder, member, packed, symlink
 
@@ -59,7 +65,7 @@ def copy(root, tmp_path):
             selections = [
                 choose(tree, source, keyword="COPY", from_context=True) for source in sources
             ]
-            place(
+            copy_selected(
                 root,
                 list(chain(*selections)),
                 CopyRules(**SETTINGS | more, destination=destination),
@@ -146,7 +152,7 @@ def test_hard_links_stay_what_they_are(root, tmp_path, copy):
     target = tmp_path / "other"
     target.mkdir()
     stage = select(DirectoryTree(root), "d", keyword="COPY", from_context=False)
-    place(target, stage, CopyRules(**SETTINGS, destination="/d"))
+    copy_selected(target, stage, CopyRules(**SETTINGS, destination="/d"))
     assert (target / "d/f").stat().st_ino == (target / "d/g").stat().st_ino
     assert (target / "d/h").stat().st_nlink == 1
 
@@ -195,7 +201,7 @@ def test_a_link_out_of_the_context_shows_nothing_of_the_host(root, copy, victim,
     assert (root / "all" / "out").is_symlink()
     with read_context(io.BytesIO(packed(*members)), root.parent) as tree:
         for path in ("out", "out/f"):
-            with pytest.raises(SourceNotThere):
+            with pytest.raises(MountSourceNotFound):
                 find_source(tree, path)
 
 
@@ -247,8 +253,8 @@ def test_a_bind_of_the_context_is_laid_out_as_it_is(tmp_path):
     members = [folder("d", 0o700), member("d/f", b"x", mode=0o640), symlink("d/l", "/etc")]
     target = tmp_path / "laid"
     with read_context(io.BytesIO(packed(*members)), tmp_path) as tree:
-        lay_out(tree, "d", target)
-        lay_out(tree, "d/f", tmp_path / "alone")
+        materialize(tree, "d", target)
+        materialize(tree, "d/f", tmp_path / "alone")
     assert sorted(path.name for path in target.iterdir()) == ["f", "l"]
     assert (target / "l").readlink() == Path("/etc")
     assert stat.S_IMODE(target.stat().st_mode) == 0o700

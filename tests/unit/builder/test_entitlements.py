@@ -3,7 +3,7 @@
 import pytest
 
 from sampan.builder.entitlements import (
-    ALLOWED,
+    DEFAULT_ALLOWED,
     INSECURE,
     NETWORK_HOST,
     NotEntitled,
@@ -15,13 +15,13 @@ from sampan.builder.entitlements import (
 
 
 def test_clients_grant_what_the_daemon_allows():
-    check_grants(["network.host", "device", "device=vendor.com/x=y"], ALLOWED)
-    check_grants([INSECURE], ALLOWED | {INSECURE})
+    check_grants(["network.host", "device", "device=vendor.com/x=y"], DEFAULT_ALLOWED)
+    check_grants([INSECURE], DEFAULT_ALLOWED | {INSECURE})
     with pytest.raises(NotGrantable, match=r"granting entitlement security\.insecure"):
-        check_grants([NETWORK_HOST, INSECURE], ALLOWED)
+        check_grants([NETWORK_HOST, INSECURE], DEFAULT_ALLOWED)
     for text in ("nosuch", "network.host=1", ""):
         with pytest.raises(UnknownEntitlement):
-            check_grants([text], ALLOWED)
+            check_grants([text], DEFAULT_ALLOWED)
 
 
 def test_steps_get_what_the_client_granted():

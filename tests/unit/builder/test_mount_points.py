@@ -6,7 +6,7 @@ import stat
 
 import pytest
 
-from sampan.builder.step_mounts import SourceNotThere, _hold
+from sampan.builder.step_mounts import MountSourceNotFound, _pin_path
 from sampan.builder.workspace import _make_stub, _remove_stubs
 
 
@@ -73,6 +73,6 @@ def test_what_can_not_be_the_source_of_a_mount(tmp_path, kind):
     elif kind == "link to the host":
         (tmp_path / "host").write_text("x")
         (root / "s").symlink_to(tmp_path / "host")
-    with pytest.raises(SourceNotThere):
-        _hold(root, "s", tmp_path / "own")
+    with pytest.raises(MountSourceNotFound):
+        _pin_path(root, "s", tmp_path / "own")
     assert not (tmp_path / "own").exists()

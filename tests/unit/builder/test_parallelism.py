@@ -12,7 +12,7 @@ async def count_most(slots):
 
     async def program(number):
         nonlocal most
-        async with slots.take():
+        async with slots.acquire():
             running.add(number)
             most = max(most, len(running))
             await asyncio.sleep(0)
@@ -28,7 +28,7 @@ def test_the_bound_holds_and_is_used():
 
 async def test_a_program_that_never_ends_gives_up_its_slot_once():
     slots = StepSlots(1, hold_s=0)
-    async with slots.take(), slots.take():
+    async with slots.acquire(), slots.acquire():
         pass
-    slots._hold_s = None
+    slots._max_hold_s = None
     assert (await count_most(slots)) == 1

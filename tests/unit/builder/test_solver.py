@@ -138,7 +138,7 @@ async def test_early_input_is_solved_once_and_told_within_the_step_that_needs_it
     )
     events = Events()
     solver = Solver(FakeCache(), use_cache=True)
-    await solver.begin(source)
+    await solver.solve_early(source)
     assert events == []
     await solver.solve(step, events)
     assert op.runs == 1
@@ -149,7 +149,7 @@ async def test_early_input_is_solved_once_and_told_within_the_step_that_needs_it
 async def test_early_failure_is_told_to_who_asks():
     source = Vertex(FakeOp("source", failure=ValueError("gone")))
     solver = Solver(FakeCache(), use_cache=True)
-    await solver.begin(source)
+    await solver.solve_early(source)
     with pytest.raises(ValueError, match="gone"):
         await solver.solve(source, Events())
 

@@ -4,7 +4,7 @@ import os
 
 import pytest
 
-from sampan.builder.squash import merge
+from sampan.builder.squash import merge_layers
 from unit.builder.layers import read_layer, write_layer
 
 
@@ -25,7 +25,7 @@ def into(tmp_path_factory):
 )
 def test_layers_are_merged(tmp_path, into, layers, merged):
     made = [write_layer(tmp_path / str(number), files) for number, files in enumerate(layers)]
-    merge(made[::-1], into)
+    merge_layers(made[::-1], into)
     assert read_layer(into) == merged
 
 
@@ -34,7 +34,7 @@ def test_attributes_of_folders_are_the_uppermost_ones(tmp_path, into):
     (upper / "d").chmod(0o711)
     os.chown(upper / "d", 5, 6)
     os.utime(upper / "d", ns=(1, 2_000_000_000))
-    merge([upper, lower], into)
+    merge_layers([upper, lower], into)
     file_stat = (into / "d").stat()
     assert (file_stat.st_mode & 0o7777, file_stat.st_uid, file_stat.st_gid) == (0o711, 5, 6)
     assert file_stat.st_mtime_ns == 2_000_000_000

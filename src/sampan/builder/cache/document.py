@@ -62,7 +62,7 @@ def list_new_layers(steps: Iterable[SolvedStep]) -> list[LocalLayer]:
     """Return the layers that the steps made, each once."""
     new_layers: dict[Digest, LocalLayer] = {}
     for step in steps:
-        layer = _find_own_layer(step)
+        layer = _find_step_layer(step)
         if layer is not None:
             new_layers.setdefault(layer.diff_id, layer)
     return list(new_layers.values())
@@ -71,32 +71,32 @@ def list_new_layers(steps: Iterable[SolvedStep]) -> list[LocalLayer]:
 def make_cache_document(
     steps: Iterable[SolvedStep],
     layers: Mapping[Digest, Descriptor],
-    read: Callable[[Digest], bytes],
+    read_blob: Callable[[Digest], bytes],
 ) -> CacheDocument:
     """Return the document of the steps, without those whose layer isn't in `layers`.
 
-    `layers` are the blobs at the document's destination, by diff id; `read` returns a config's
+    `layers` are the blobs at the document's destination, by diff id; `read_blob` returns a config's
     bytes.
     """
     blobs = dict.fromkeys(layers.values())
-    numbers = {blob: number for number, blob in enumerate(blobs)}
+    indexes = {blob: index for index, blob in enumerate(blobs)}
     exported_steps: dict[str, ExportedStep] = {}
     for step in steps:
         image = step.result.image if isinstance(step.result, ImageState) else None
-        layer = _find_own_layer(step)
+        layer = _find_step_layer(step)
         if image is None or (layer is not None and layer.diff_id not in layers):
             continue
         exported_steps[step.key.digest] = ExportedStep(
             key=step.key.digest,
             apart=step.key.apart,
             base=step.key.parts.base,
-            config=read(image.id).decode(),
-            layer=None if layer is None else numbers[layers[layer.diff_id]],
+            config=read_blob(image.id).decode(),
+            layer=None if layer is None else indexes[layers[layer.diff_id]],
         )
     return CacheDocument(layers=tuple(blobs), steps=tuple(exported_steps.values()))
 
 
-def _find_own_layer(step: SolvedStep) -> LocalLayer | None:
+def _find_step_layer(step: SolvedStep) -> LocalLayer | None:
     """Return the top layer of the step's image, or None if there is no such layer."""
     image = step.result.image if isinstance(step.result, ImageState) else None
     return None if image is None else top_layer(image)
@@ -139,17 +139,17 @@ def decode(data: bytes) -> CacheDocument:
 
 
 def embed_steps(
-    image: Image, steps: Iterable[SolvedStep], read: Callable[[Digest], bytes]
+    image: Image, steps: Iterable[SolvedStep], read_blob: Callable[[Digest], bytes]
 ) -> bytes:
     """Return the image's config with its steps embedded as an inline cache.
 
     Layers are identified by index only, since a push may compress them.
     """
     layers = dict(zip(image.spec.rootfs.diff_ids, image.layers, strict=True))
-    document = make_cache_document(steps, layers, read)
-    packed = zlib.compress(encode(document), 9)
-    config = msgspec.json.decode(read(image.id))
-    config[INLINE_KEY] = base64.b64encode(packed).decode()
+    document = make_cache_document(steps, layers, read_blob)
+    compressed = zlib.compress(encode(document), 9)
+    config = msgspec.json.decode(read_blob(image.id))
+    config[INLINE_KEY] = base64.b64encode(compressed).decode()
     return msgspec.json.encode(config, order="deterministic")
 
 
@@ -159,17 +159,17 @@ def extract_inline_cache(config: bytes, layers: tuple[Descriptor, ...]) -> Cache
     Raises BadCacheDocument.
     """
     try:
-        packed = msgspec.json.decode(config, type=dict[str, object]).get(INLINE_KEY)
+        compressed = msgspec.json.decode(config, type=dict[str, object]).get(INLINE_KEY)
     except (msgspec.MsgspecError, RecursionError) as error:
         raise BadCacheDocument(str(error)) from error
-    if not isinstance(packed, str):
+    if not isinstance(compressed, str):
         return None
     try:
-        unpacker = zlib.decompressobj()
-        data = unpacker.decompress(base64.b64decode(packed), MAX_BYTES)
+        decompressor = zlib.decompressobj()
+        data = decompressor.decompress(base64.b64decode(compressed), MAX_BYTES)
     except (zlib.error, binascii.Error) as error:
         raise BadCacheDocument(str(error)) from error
-    if unpacker.unconsumed_tail:
+    if decompressor.unconsumed_tail:
         raise BadCacheDocument("it is too large")
     document = decode(data)
     diff_ids = image_config.decode(config).rootfs.diff_ids

@@ -33,23 +33,23 @@ from sampan.oci.digest import Digest
 from sampan.oci.image_config import History, ImageSpec
 from sampan.store.images import Image
 
-_BUILDKIT = "buildkit.dockerfile.v0"  # the comment of BuildKit's history entries
+_BUILDKIT_COMMENT = "buildkit.dockerfile.v0"  # the comment of BuildKit's history entries
 _COPY = re.compile(r"((?:COPY|ADD) (?:--ch(?:own|mod)=\S+ )*+).* (/.*)", re.DOTALL)
 _PORT = re.compile(r"([\d-]+)(?:/(\w+))?")  # matches both `80` and `map[80/tcp:{}]`
 
 
 class ImageHistory:
-    """An image's history as an imported cache. `get` finds images in the store."""
+    """An image's history as an imported cache. `get_image` finds images in the store."""
 
     def __init__(
         self,
         spec: ImageSpec,
         layers: tuple[Descriptor, ...],
-        get: Callable[[Digest], Image],
+        get_image: Callable[[Digest], Image],
         blobs: LayerBlobs,
     ) -> None:
         self._spec = spec
-        self._get = get
+        self._get_image = get_image
         self.document = CacheDocument(layers=layers)
         self.blobs = blobs
 
@@ -60,58 +60,62 @@ class ImageHistory:
         """
         if key.record is None:
             return None
-        state = ImageState(self._get(Digest(key.parts.base)) if key.parts.base else None)
-        below = state.spec
-        entry = find_next(self._spec, below, key.record)
+        state = ImageState(self._get_image(Digest(key.parts.base)) if key.parts.base else None)
+        base = state.spec
+        entry = find_next_entry(self._spec, base, key.record)
         if entry is None:
             return None
-        number = None if entry.empty_layer else len(below.rootfs.diff_ids)
+        layer_index = None if entry.empty_layer else len(base.rootfs.diff_ids)
         record = replace(key.record, epoch_ns=gotime.parse_ns(entry.created or ""))
-        layer = None if number is None else self._spec.rootfs.diff_ids[number]
+        layer = None if layer_index is None else self._spec.rootfs.diff_ids[layer_index]
         config = image_config.encode(compose_spec(state, layer, record)).decode()
-        return ExportedStep(key=key.digest, base=key.parts.base, config=config, layer=number)
+        return ExportedStep(key=key.digest, base=key.parts.base, config=config, layer=layer_index)
 
-    def find_apart(self, apart: str) -> ExportedStep | None:
+    def find_by_layer_key(self, layer_key: str) -> ExportedStep | None:
         """Return None: a history doesn't say which layers are reusable on other bases."""
         return None
 
 
-def find_next(image: ImageSpec, below: ImageSpec, record: StepRecord) -> History | None:
+def find_next_entry(image: ImageSpec, base: ImageSpec, record: StepRecord) -> History | None:
     """Return this step's history entry if `image` is `base` followed by the step; else None."""
-    count = len(below.history)
-    layers = below.rootfs.diff_ids
-    if list(map(_normalise_entry, image.history[:count])) != list(
-        map(_normalise_entry, below.history)
+    count = len(base.history)
+    layers = base.rootfs.diff_ids
+    if list(map(_normalize_entry, image.history[:count])) != list(
+        map(_normalize_entry, base.history)
     ):
         return None
     if image.rootfs.diff_ids[: len(layers)] != layers:
         return None
     entry = next(iter(image.history[count:]), None)
-    said = History(created_by=" ".join(record.command))
-    if entry is None or _normalise_command(entry) != _normalise_command(said) or not entry.created:
+    step_entry = History(created_by=" ".join(record.command))
+    if (
+        entry is None
+        or _normalize_command(entry) != _normalize_command(step_entry)
+        or not entry.created
+    ):
         return None
     if not entry.empty_layer and len(image.rootfs.diff_ids) <= len(layers):
         return None
-    wanted = record.epoch_ns
-    return entry if wanted in {None, gotime.parse_ns(entry.created)} else None
+    epoch_ns = record.epoch_ns
+    return entry if epoch_ns in {None, gotime.parse_ns(entry.created)} else None
 
 
-def _normalise_entry(entry: History) -> History:
+def _normalize_entry(entry: History) -> History:
     """Return the history entry in a builder-independent form."""
-    comment = "" if entry.comment == _BUILDKIT else entry.comment
-    return msgspec.structs.replace(entry, created_by=_normalise_command(entry), comment=comment)
+    comment = "" if entry.comment == _BUILDKIT_COMMENT else entry.comment
+    return msgspec.structs.replace(entry, created_by=_normalize_command(entry), comment=comment)
 
 
-def _normalise_command(entry: History) -> str:
+def _normalize_command(entry: History) -> str:
     """Return an entry's command in one form for both builders."""
-    if entry.comment == _BUILDKIT:
+    if entry.comment == _BUILDKIT_COMMENT:
         text = entry.created_by.removesuffix(" # buildkit")
     else:
-        _, is_setting, setting = entry.created_by.partition(" #(nop) ")
-        text = setting.strip() if is_setting else f"RUN {entry.created_by}"
-    said, _, hashed = text.rpartition(" # ")
-    if copy := _COPY.fullmatch(said):
-        return f"{copy[1]}{hashed} in {copy[2]}"
+        _, is_nop, instruction = entry.created_by.partition(" #(nop) ")
+        text = instruction.strip() if is_nop else f"RUN {entry.created_by}"
+    command, _, source_hash = text.rpartition(" # ")
+    if copy := _COPY.fullmatch(command):
+        return f"{copy[1]}{source_hash} in {copy[2]}"
     keyword, _, ports = text.partition(" ")
     if keyword != "EXPOSE":
         return text

@@ -15,7 +15,7 @@ import msgspec
 from msgspec import Struct
 
 from sampan.builder.cache.document import BadCacheDocument, CacheDocument, ExportedStep
-from sampan.builder.cache.keys import CacheKey, StepPlace
+from sampan.builder.cache.keys import CacheKey, StepLocation
 from sampan.builder.cache.records import CacheView, SolvedStep
 from sampan.builder.results import ImageState, VertexResult
 from sampan.errors import SampanError
@@ -53,7 +53,7 @@ class ImportedCache(Protocol):
         """Return the step with this key, or None. May block."""
         ...
 
-    def find_apart(self, apart: str) -> ExportedStep | None:
+    def find_by_layer_key(self, layer_key: str) -> ExportedStep | None:
         """Find the step with this layer key, which ignores the base's config."""
 
 
@@ -66,9 +66,9 @@ class DocumentCache(Struct, frozen=True):
     def find(self, key: CacheKey) -> ExportedStep | None:
         return next((step for step in self.document.steps if step.key == key.digest), None)
 
-    def find_apart(self, apart: str) -> ExportedStep | None:
+    def find_by_layer_key(self, layer_key: str) -> ExportedStep | None:
         """Find the step with this layer key, which ignores the base's config."""
-        return next((step for step in self.document.steps if step.apart == apart), None)
+        return next((step for step in self.document.steps if step.apart == layer_key), None)
 
 
 class CacheWithImports(CacheView, kw_only=True):
@@ -76,17 +76,17 @@ class CacheWithImports(CacheView, kw_only=True):
 
     imports: Sequence[ImportedCache]
 
-    async def find(self, key: CacheKey, step: StepPlace) -> VertexResult | None:
+    async def find(self, key: CacheKey, step: StepLocation) -> VertexResult | None:
         """Find a step's result locally, or import it into the cache; import errors are logged."""
         cached_step = await self.cache.find(key, step)
         if cached_step is not None:
             return cached_step
         for imported in self.imports:
             try:
-                wanted = await self.workers.run(imported.find, key)
-                if wanted is None:
+                exported = await self.workers.run(imported.find, key)
+                if exported is None:
                     continue
-                state = await self._take(imported, wanted, key)
+                state = await self._import_step(imported, exported, key)
             except SampanError as error:
                 log.warning("an imported build step is not used: %s", error)
                 continue
@@ -94,22 +94,24 @@ class CacheWithImports(CacheView, kw_only=True):
             return state
         return None
 
-    async def find_layer(self, apart: str) -> LocalLayer | None:
+    async def find_layer(self, layer_key: str) -> LocalLayer | None:
         """Find the layer with this layer key locally, or import it; import errors are logged."""
-        layer = await self.cache.find_layer(apart)
+        layer = await self.cache.find_layer(layer_key)
         if layer is not None:
             return layer
         for imported in self.imports:
-            wanted = imported.find_apart(apart)
-            if wanted is None or wanted.layer is None:
+            exported = imported.find_by_layer_key(layer_key)
+            if exported is None or exported.layer is None:
                 continue
             try:
-                return await self._take_layer(imported, wanted.config, wanted.layer)
+                return await self._import_layer(imported, exported.config, exported.layer)
             except SampanError as error:
                 log.warning("an imported layer is not used: %s", error)
         return None
 
-    async def _take(self, source: ImportedCache, step: ExportedStep, key: CacheKey) -> ImageState:
+    async def _import_step(
+        self, source: ImportedCache, step: ExportedStep, key: CacheKey
+    ) -> ImageState:
         """Check an imported step, fetch its layer, and store its image. Raises SampanError."""
         base = await self.workers.run(self._get_base, step, key)
         config = step.config.encode()
@@ -117,22 +119,24 @@ class CacheWithImports(CacheView, kw_only=True):
         layers = list(ImageState(base).layers)
         if step.layer is not None:
             layers.append(source.document.layers[step.layer])
-        check(spec, layers, base)
+        check_extends_base(spec, layers, base)
         with self.leases.hold() as lease:
-            here = await source.blobs.fetch(spec, layers, lease)
-            return await self.workers.run(self._add, config, spec, here, base, lease)
+            local_layers = await source.blobs.fetch(spec, layers, lease)
+            return await self.workers.run(self._add_image, config, spec, local_layers, base, lease)
 
-    async def _take_layer(self, source: ImportedCache, config: str, number: int) -> LocalLayer:
+    async def _import_layer(
+        self, source: ImportedCache, config: str, layer_index: int
+    ) -> LocalLayer:
         """Fetch a step's layer without its base image; the build's own lease keeps it."""
-        blob = source.document.layers[number]
+        blob = source.document.layers[layer_index]
         spec = image_config.decode(config.encode())
         if not spec.rootfs.diff_ids:
             raise BadCacheDocument("a step's layer is not in its configuration")
         rootfs = RootFS(diff_ids=spec.rootfs.diff_ids[-1:])
         with self.leases.hold() as lease:
-            alone = msgspec.structs.replace(spec, rootfs=rootfs)
-            (here,) = await source.blobs.fetch(alone, [blob], lease)
-        return LocalLayer(rootfs.diff_ids[0], here)
+            layer_spec = msgspec.structs.replace(spec, rootfs=rootfs)
+            (local_blob,) = await source.blobs.fetch(layer_spec, [blob], lease)
+        return LocalLayer(rootfs.diff_ids[0], local_blob)
 
     def _get_base(self, step: ExportedStep, key: CacheKey) -> Image | None:
         """Return the image that an imported step builds on; raise if `key` has another."""
@@ -140,7 +144,7 @@ class CacheWithImports(CacheView, kw_only=True):
             raise BadCacheDocument("a step continues another image")
         return self.images.get(Digest(step.base)) if step.base else None
 
-    def _add(
+    def _add_image(
         self,
         config: bytes,
         spec: ImageSpec,
@@ -160,14 +164,14 @@ class CacheWithImports(CacheView, kw_only=True):
         return ImageState(image)
 
 
-def check(spec: ImageSpec, layers: Sequence[Descriptor], base: Image | None) -> None:
+def check_extends_base(spec: ImageSpec, layers: Sequence[Descriptor], base: Image | None) -> None:
     """Check that an imported step's layers and history extend `base`. Raises BadCacheDocument."""
-    before = ImageState(base).spec
+    base_spec = ImageState(base).spec
     diff_ids = spec.rootfs.diff_ids
-    below = before.rootfs.diff_ids
+    base_diff_ids = base_spec.rootfs.diff_ids
     if len(layers) != len(diff_ids):
         raise BadCacheDocument("a step's layers don't match its configuration")
-    if diff_ids[: len(below)] != below or len(diff_ids) > len(below) + 1:
+    if diff_ids[: len(base_diff_ids)] != base_diff_ids or len(diff_ids) > len(base_diff_ids) + 1:
         raise BadCacheDocument("a step's layers don't continue those of the image below")
-    if spec.history[:-1] != before.history:
+    if spec.history[:-1] != base_spec.history:
         raise BadCacheDocument("a step's history doesn't continue that of the image below")

@@ -20,8 +20,8 @@ from msgspec import field
 
 from sampan.builder.exporters import StepRecord
 
-KEPT_FILES = 2000  # above this, hashes are stored per directory
-_SHOWN = 120  # longer values are stored as hashes
+MAX_FILE_HASHES = 2000  # above this, hashes are stored per directory
+_MAX_VALUE_CHARS = 120  # longer values are stored as hashes
 _HASH_DIGITS = 16
 
 
@@ -52,7 +52,7 @@ class CacheKey(msgspec.Struct, frozen=True):
     record: StepRecord | None = None
 
 
-class StepPlace(msgspec.Struct, frozen=True, kw_only=True):
+class StepLocation(msgspec.Struct, frozen=True, kw_only=True):
     """The location of a vertex in its Dockerfile, which is used to find its last build.
 
     `build` distinguishes projects; `arguments` are the build arguments that the instruction
@@ -66,7 +66,7 @@ class StepPlace(msgspec.Struct, frozen=True, kw_only=True):
     base: str = ""
     arguments: Mapping[str, str] = field(default_factory=dict)
 
-    def places(self) -> tuple[str, str]:
+    def lookup_keys(self) -> tuple[str, str]:
         """Return two lookup keys for the step: by text, in case it has moved, and by index."""
         by_text = ["text", self.build, self.stage, self.text]
         by_index = ["index", self.build, self.stage, self.index]
@@ -84,18 +84,18 @@ def make_cache_key(
     **settings: object,
 ) -> CacheKey:
     """Return the key of these inputs, which are plain JSON data. `files` only explain a miss."""
-    decisive = [kind, base, list(rest), list(sources), arguments or {}, environment or {}, settings]
-    named = {f"input {number}": value for number, value in enumerate(rest, 1)} | settings
+    inputs = [kind, base, list(rest), list(sources), arguments or {}, environment or {}, settings]
+    named_inputs = {f"input {number}": value for number, value in enumerate(rest, 1)} | settings
     parts = KeyParts(
         kind=kind,
         base=base,
         sources=tuple(sources),
-        files=_fold_files(files or {}),
+        files=_summarize_files(files or {}),
         arguments=_shorten_all(arguments or {}),
         environment=_shorten_all(environment or {}),
-        settings=_shorten_all(named),
+        settings=_shorten_all(named_inputs),
     )
-    return CacheKey(_hash_json(decisive), parts)
+    return CacheKey(_hash_json(inputs), parts)
 
 
 def _shorten_all(values: Mapping[str, object]) -> dict[str, str]:
@@ -106,23 +106,23 @@ def _shorten_all(values: Mapping[str, object]) -> dict[str, str]:
 def _shorten(value: object) -> str:
     """Return the value as text, or `#` and a short hash if the text is long."""
     text = value if isinstance(value, str) else msgspec.json.encode(value).decode()
-    return text if len(text) <= _SHOWN else f"#{_hash_json(value)[:_HASH_DIGITS]}"
+    return text if len(text) <= _MAX_VALUE_CHARS else f"#{_hash_json(value)[:_HASH_DIGITS]}"
 
 
-def _fold_files(files: Mapping[str, str]) -> dict[str, str]:
+def _summarize_files(files: Mapping[str, str]) -> dict[str, str]:
     """Return short hashes by path, or by directory if there are too many files."""
-    if len(files) <= KEPT_FILES:
+    if len(files) <= MAX_FILE_HASHES:
         return {path: digest[:_HASH_DIGITS] for path, digest in files.items()}
     parents = {path.rpartition("/")[0] for path in files}
     for depth in (3, 2, 1):
-        folders = {parent: "/".join(parent.split("/")[:depth]) + "/" for parent in parents}
-        if len(set(folders.values())) <= KEPT_FILES:
+        directories = {parent: "/".join(parent.split("/")[:depth]) + "/" for parent in parents}
+        if len(set(directories.values())) <= MAX_FILE_HASHES:
             break
-    hashers = {folder: hashlib.sha256() for folder in sorted(set(folders.values()))}
+    hashers = {directory: hashlib.sha256() for directory in sorted(set(directories.values()))}
     for path in sorted(files):
         line = f"{path}\0{files[path]}\0".encode(errors="surrogateescape")
-        hashers[folders[path.rpartition("/")[0]]].update(line)
-    return {folder: hasher.hexdigest()[:_HASH_DIGITS] for folder, hasher in hashers.items()}
+        hashers[directories[path.rpartition("/")[0]]].update(line)
+    return {directory: hasher.hexdigest()[:_HASH_DIGITS] for directory, hasher in hashers.items()}
 
 
 def _hash_json(value: object) -> str:

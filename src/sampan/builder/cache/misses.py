@@ -10,11 +10,11 @@ from collections.abc import Iterator, Mapping
 
 import msgspec
 
-from sampan.builder.cache.keys import CacheKey, KeyParts, StepPlace
+from sampan.builder.cache.keys import CacheKey, KeyParts, StepLocation
 from sampan.builder.progress import Changed, Reason
 
-_MOST = 20  # per cache miss
-_RUN = "exec"
+_MAX_REASONS = 20  # per cache miss
+_RUN_KIND = "exec"
 
 
 class StepInputs(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
@@ -27,7 +27,7 @@ class StepInputs(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
     parts: KeyParts
 
 
-def remember_inputs(key: CacheKey, step: StepPlace) -> StepInputs:
+def collect_inputs(key: CacheKey, step: StepLocation) -> StepInputs:
     """Collect a step's inputs in a record that can explain a later cache miss."""
     return StepInputs(
         text=step.text,
@@ -38,68 +38,70 @@ def remember_inputs(key: CacheKey, step: StepPlace) -> StepInputs:
     )
 
 
-def list_reasons(before: StepInputs | None, now: StepInputs) -> tuple[Reason, ...]:
+def list_reasons(previous: StepInputs | None, current: StepInputs) -> tuple[Reason, ...]:
     """Return the differences between a step's last build and this one; at least one."""
-    if before is None:
+    if previous is None:
         return (Reason(Changed.NEVER_CACHED),)
     reasons: list[Reason] = []
-    if before.text != now.text:
-        reasons.append(Reason(Changed.INSTRUCTION, "", before.text, now.text))
+    if previous.text != current.text:
+        reasons.append(Reason(Changed.INSTRUCTION, "", previous.text, current.text))
     else:
-        reasons += _compare_files(before.parts.files, now.parts.files)
-        reasons += _compare_arguments(before, now)
-    if before.parts.base != now.parts.base:
-        reasons.append(_explain_base(before, now))
+        reasons += _compare_files(previous.parts.files, current.parts.files)
+        reasons += _compare_arguments(previous, current)
+    if previous.parts.base != current.parts.base:
+        reasons.append(_explain_base(previous, current))
     reasons += [
         Reason(Changed.SOURCE, "", *pair)
-        for pair in zip(before.parts.sources, now.parts.sources, strict=False)
+        for pair in zip(previous.parts.sources, current.parts.sources, strict=False)
         if pair[0] != pair[1]
     ]
     if not reasons:
         reasons += _compare_values(
-            Changed.ENVIRONMENT, before.parts.environment, now.parts.environment
+            Changed.ENVIRONMENT, previous.parts.environment, current.parts.environment
         )
-        reasons += _compare_values(Changed.SETTING, before.parts.settings, now.parts.settings)
-    return tuple(reasons[:_MOST]) or (Reason(Changed.RESULT_GONE),)
+        reasons += _compare_values(Changed.SETTING, previous.parts.settings, current.parts.settings)
+    return tuple(reasons[:_MAX_REASONS]) or (Reason(Changed.RESULT_GONE),)
 
 
-def _compare_files(before: Mapping[str, str], now: Mapping[str, str]) -> Iterator[Reason]:
+def _compare_files(previous: Mapping[str, str], current: Mapping[str, str]) -> Iterator[Reason]:
     """Yield a cache miss reason for each added, removed or changed file."""
-    for path in sorted(before.keys() | now.keys()):
-        if path not in before:
+    for path in sorted(previous.keys() | current.keys()):
+        if path not in previous:
             yield Reason(Changed.FILE_ADDED, path)
-        elif path not in now:
+        elif path not in current:
             yield Reason(Changed.FILE_REMOVED, path)
-        elif before[path] != now[path]:
+        elif previous[path] != current[path]:
             yield Reason(Changed.FILE_CHANGED, path)
 
 
-def _compare_arguments(before: StepInputs, now: StepInputs) -> list[Reason]:
+def _compare_arguments(previous: StepInputs, current: StepInputs) -> list[Reason]:
     """Return the changed arguments: all for a RUN, else those that the instruction names."""
-    old = dict(before.parts.arguments)
-    new = dict(now.parts.arguments)
-    for name in {*before.arguments, *now.arguments}:
-        if now.parts.kind == _RUN or re.search(rf"\$\{{?{re.escape(name)}\b", now.text):
-            old |= {name: before.arguments[name]} if name in before.arguments else {}
-            new |= {name: now.arguments[name]} if name in now.arguments else {}
+    old = dict(previous.parts.arguments)
+    new = dict(current.parts.arguments)
+    for name in {*previous.arguments, *current.arguments}:
+        if current.parts.kind == _RUN_KIND or re.search(
+            rf"\$\{{?{re.escape(name)}\b", current.text
+        ):
+            old |= {name: previous.arguments[name]} if name in previous.arguments else {}
+            new |= {name: current.arguments[name]} if name in current.arguments else {}
     return list(_compare_values(Changed.ARGUMENT, old, new))
 
 
-def _explain_base(before: StepInputs, now: StepInputs) -> Reason:
+def _explain_base(previous: StepInputs, current: StepInputs) -> Reason:
     """Blame a cache miss on the base image (for a first step) or on the parent step."""
-    if not now.first:
+    if not current.first:
         return Reason(Changed.PARENT)
-    if before.base in {"", now.base}:
-        return Reason(Changed.BASE, now.base, before.parts.base, now.parts.base)
-    return Reason(Changed.BASE, now.base, before.base, now.base)
+    if previous.base in {"", current.base}:
+        return Reason(Changed.BASE, current.base, previous.parts.base, current.parts.base)
+    return Reason(Changed.BASE, current.base, previous.base, current.base)
 
 
 def _compare_values(
-    changed: Changed, before: Mapping[str, str], now: Mapping[str, str]
+    kind: Changed, previous: Mapping[str, str], current: Mapping[str, str]
 ) -> Iterator[Reason]:
-    """Yield a cache miss reason of kind `changed` for each name whose value differs."""
-    for name in sorted(before.keys() | now.keys()):
-        old = before.get(name, "")
-        new = now.get(name, "")
-        if old != new or (name in before) != (name in now):
-            yield Reason(changed, name, old, new)
+    """Yield a cache miss reason of kind `kind` for each name whose value differs."""
+    for name in sorted(previous.keys() | current.keys()):
+        old = previous.get(name, "")
+        new = current.get(name, "")
+        if old != new or (name in previous) != (name in current):
+            yield Reason(kind, name, old, new)

@@ -25,8 +25,8 @@ from typing import Protocol
 import msgspec
 from msgspec.structs import replace
 
-from sampan.builder.cache.keys import CacheKey, KeyParts, StepPlace
-from sampan.builder.cache.misses import StepInputs, list_reasons, remember_inputs
+from sampan.builder.cache.keys import CacheKey, KeyParts, StepLocation
+from sampan.builder.cache.misses import StepInputs, collect_inputs, list_reasons
 from sampan.builder.progress import Reason
 from sampan.builder.results import ImageState, VertexResult
 from sampan.errors import InvalidArgument, NotFound
@@ -39,9 +39,10 @@ from sampan.store.images import ImageStore
 from sampan.store.metadata import Documents
 from sampan.store.storage import StoreUser
 
-_AT = "at:"
-_APART = "apart:"
-_AT_ONCE = 32  # documents in one commit: it must fit into the log's reserve (lib/sqlitespare.py)
+_LOCATION_PREFIX = "at:"
+_LAYER_KEY_PREFIX = "apart:"
+# Documents in one commit: it must fit into the log's reserve (lib/sqlitespare.py).
+_DELETE_BATCH_SIZE = 32
 _NO_PARTS = KeyParts(kind="")
 
 
@@ -59,30 +60,30 @@ class SolvedStep(msgspec.Struct, frozen=True):
     """A step of this build with its result."""
 
     key: CacheKey
-    step: StepPlace
+    step: StepLocation
     result: VertexResult
 
 
 class StepCache(Protocol):
     """Results by content-addressed key. May forget anything at any time."""
 
-    async def find(self, key: CacheKey, step: StepPlace) -> VertexResult | None: ...
+    async def find(self, key: CacheKey, step: StepLocation) -> VertexResult | None: ...
 
-    async def look_ahead(self, steps: Sequence[StepPlace]) -> AbstractContextManager[object]:
+    async def prefetch(self, steps: Sequence[StepLocation]) -> AbstractContextManager[object]:
         """Prefetch the steps' last results, to speed up `find` until the returned context exits."""
         ...
 
-    async def find_layer(self, apart: str) -> LocalLayer | None:
+    async def find_layer(self, layer_key: str) -> LocalLayer | None:
         """Return the layer of a step with this `CacheKey.apart`, whatever its base image was."""
         ...
 
-    async def why(self, key: CacheKey, step: StepPlace) -> tuple[Reason, ...]:
+    async def explain_miss(self, key: CacheKey, step: StepLocation) -> tuple[Reason, ...]:
         """Return the ways in which the step differs from its last build; at least one."""
         ...
 
-    async def record(self, made: Sequence[SolvedStep]) -> None: ...
+    async def record(self, steps: Sequence[SolvedStep]) -> None: ...
 
-    def running(self) -> AbstractContextManager[None]:
+    def track_build(self) -> AbstractContextManager[None]:
         """Mark a build as running: the entries that it uses meanwhile aren't pruned."""
         ...
 
@@ -95,115 +96,120 @@ class BuildCache:
         self._images = images
         self._workers = workers
         self._lock = threading.RLock()  # serializes lookups with removal of an entry and its image
-        self._counting = threading.Lock()  # protects `_used`; never held during disk I/O
-        self._ahead: dict[str, ImageState] = {}  # by key: results that running builds expect
-        self._running: dict[int, int] = {}  # start times of running builds
-        self._used: dict[str, tuple[int, int]] = {}  # key: (last use, unsaved use count)
-        self._places: dict[str, bytes] = {}  # changes that aren't written yet
+        self._uses_lock = threading.Lock()  # protects `_pending_uses`; never held during disk I/O
+        self._prefetched: dict[str, ImageState] = {}  # by key: results that running builds expect
+        self._running_builds: dict[int, int] = {}  # start times of running builds
+        self._pending_uses: dict[str, tuple[int, int]] = {}  # key: (last use, unsaved use count)
+        self._pending_locations: dict[str, bytes] = {}  # changes that aren't written yet
         self._entries: dict[str, CachedStep] | None = None  # see `entries`
         self.grown = asyncio.Event()  # set by `record`; cleared by the task that enforces the limit
 
     # --- builds -----------------------------------------------------------------------------
 
     @contextmanager
-    def running(self) -> Iterator[None]:
+    def track_build(self) -> Iterator[None]:
         """Mark a build as running, with its start time, while the context lasts."""
         token = object()
         with self._lock:
-            self._running[id(token)] = gotime.now_ns()
+            self._running_builds[id(token)] = gotime.now_ns()
         try:
             yield
         finally:
             with self._lock:
-                del self._running[id(token)]
+                del self._running_builds[id(token)]
 
-    async def find(self, key: CacheKey, step: StepPlace) -> VertexResult | None:
+    async def find(self, key: CacheKey, step: StepLocation) -> VertexResult | None:
         """Return a step's cached result and count the use, or return None."""
-        state = self._ahead.get(key.digest)
+        state = self._prefetched.get(key.digest)
         if state is None or not self._images.is_in_memory(Digest(state.identity)):
             return await self._workers.run(self._find, key, step)
         self._count_use(key.digest)
         return state
 
-    async def look_ahead(self, steps: Sequence[StepPlace]) -> AbstractContextManager[object]:
+    async def prefetch(self, steps: Sequence[StepLocation]) -> AbstractContextManager[object]:
         with ExitStack() as stack:
             if steps:
-                await self._workers.run(self._read_ahead, steps, stack)
+                await self._workers.run(self._prefetch, steps, stack)
             return stack.pop_all()
 
     async def find_layer(
-        self, apart: str, among: frozenset[str] | None = None
+        self, layer_key: str, image_ids: frozenset[str] | None = None
     ) -> LocalLayer | None:
-        """See StepCache; the layer must come from one of the images `among`, if given."""
-        return await self._workers.run(self._find_layer, apart, among)
+        """See StepCache; the layer must come from one of the images `image_ids`, if given."""
+        return await self._workers.run(self._find_layer, layer_key, image_ids)
 
-    async def why(self, key: CacheKey, step: StepPlace) -> tuple[Reason, ...]:
+    async def explain_miss(self, key: CacheKey, step: StepLocation) -> tuple[Reason, ...]:
         """Explain a cache miss by comparing the step's inputs with its last build's."""
-        return await self._workers.run(self._why, key, step)
+        return await self._workers.run(self._explain_miss, key, step)
 
-    async def record(self, made: Sequence[SolvedStep]) -> None:
+    async def record(self, steps: Sequence[SolvedStep]) -> None:
         """Store the steps' results, flush pending use counts, and set `grown`."""
-        await self._workers.run(self._record, made)
+        await self._workers.run(self._record, steps)
         self.grown.set()
 
-    async def keep_result(self, image: Digest) -> None:
+    async def mark_result(self, image: Digest) -> None:
         """Mark a build's final image as user-owned, so that a cache prune retains it."""
-        await self._workers.run(self._keep_result, image)
+        await self._workers.run(self._mark_result, image)
 
     # --- maintenance: all blocking ----------------------------------------------------------
 
-    def entries(self) -> dict[str, CachedStep]:
+    def list_entries(self) -> dict[str, CachedStep]:
         """Flush pending use counts, and return all entries by key, without their inputs.
 
         An entry's image may no longer exist.
         """
-        self._write_uses()
+        self._flush()
         with self._lock:
             if self._entries is None:
-                self._entries = _summarise(self._documents.all())
+                self._entries = _summarize_entries(self._documents.all())
             return dict(self._entries)
 
-    def in_use(self, entry: CachedStep) -> bool:
+    def is_in_use(self, entry: CachedStep) -> bool:
         """Return whether the entry was used since the oldest running build began."""
         with self._lock:
-            return any(entry.used_ns >= begun_ns for begun_ns in self._running.values())
+            return any(entry.used_ns >= started_ns for started_ns in self._running_builds.values())
 
-    def forget_unused(self, key: str, then: Callable[[CachedStep], None]) -> bool:
+    def remove_if_unused(self, key: str, on_removed: Callable[[CachedStep], None]) -> bool:
         """Remove an entry unless a build has just used it; return whether it was removed.
 
-        `then` may remove its image: no build finds the entry in between.
+        `on_removed` may remove its image: no build finds the entry in between.
         """
         with self._lock:
-            entry = self.entry(key)
-            if entry is None or key in self._ahead or key in self._used or self.in_use(entry):
+            entry = self.find_entry(key)
+            if (
+                entry is None
+                or key in self._prefetched
+                or key in self._pending_uses
+                or self.is_in_use(entry)
+            ):
                 return False
             self.forget([key])
-            then(entry)
+            on_removed(entry)
             return True
 
-    def entry(self, key: str) -> CachedStep | None:
+    def find_entry(self, key: str) -> CachedStep | None:
         """Return the entry, or None if it is missing or in an older version's format."""
         try:
-            return _decode(self._documents.get(key))
+            return _decode_entry(self._documents.get(key))
         except NotFound:
             return None
 
     def forget(self, keys: Iterable[str]) -> None:
         """Delete the documents, along with their pending use counts and in-memory state."""
-        gone = list(keys)
-        for first in range(0, len(gone), _AT_ONCE):
-            self._documents.remove_many(gone[first : first + _AT_ONCE])
-        with self._lock, self._counting:
-            for key in gone:
-                self._ahead.pop(key, None)
-                self._used.pop(key, None)
+        names = list(keys)
+        for start in range(0, len(names), _DELETE_BATCH_SIZE):
+            self._documents.remove_many(names[start : start + _DELETE_BATCH_SIZE])
+        with self._lock, self._uses_lock:
+            for key in names:
+                self._prefetched.pop(key, None)
+                self._pending_uses.pop(key, None)
                 (self._entries or {}).pop(key, None)
 
-    def tidy(self) -> None:
+    def remove_dangling(self) -> None:
         """Remove entries whose images no longer exist, and dangling lookup documents."""
         with self._lock:
             documents = self._documents.all()
-            self._entries = _summarise(documents)
+            self._entries = _summarize_entries(documents)
             entries = dict(self._entries)
         # Read the images last, so that the set covers every entry read above.
         alive: set[str] = {*self._images.identifiers()}
@@ -211,43 +217,53 @@ class BuildCache:
         self.forget(
             name
             for name, body in documents
-            if (body.decode() if name.startswith((_AT, _APART)) else name.removeprefix(RESULT))
+            if (
+                body.decode()
+                if name.startswith((_LOCATION_PREFIX, _LAYER_KEY_PREFIX))
+                else name.removeprefix(RESULT)
+            )
             not in alive
         )
 
     # --- in a worker ------------------------------------------------------------------------
 
-    def _find(self, key: CacheKey, step: StepPlace) -> ImageState | None:
+    def _find(self, key: CacheKey, step: StepLocation) -> ImageState | None:
         """Return a step's cached image, if any, and record the entry's use."""
         state = self._use_entry(key.digest)
         if state is not None and step.text:
-            self._note_places(key, step)
+            self._record_locations(key, step)
         return state
 
-    def _read_ahead(self, steps: Sequence[StepPlace], stack: ExitStack) -> None:
-        """Preload the results of unmoved steps into `_ahead` until `stack` closes."""
-        places = [[f"{_AT}{place}" for place in step.places()] for step in steps]
+    def _prefetch(self, steps: Sequence[StepLocation], stack: ExitStack) -> None:
+        """Preload the results of unmoved steps into `_prefetched` until `stack` closes."""
+        locations = [
+            [f"{_LOCATION_PREFIX}{location}" for location in step.lookup_keys()] for step in steps
+        ]
         with self._lock:
-            last = self._documents.get_many([name for pair in places for name in pair])
-            last |= self._places
-            keys = [last[a].decode() for a, b in places if a in last and last[a] == last.get(b)]
+            last_keys = self._documents.get_many([name for pair in locations for name in pair])
+            last_keys |= self._pending_locations
+            keys = [
+                last_keys[a].decode()
+                for a, b in locations
+                if a in last_keys and last_keys[a] == last_keys.get(b)
+            ]
             for key, body in self._documents.get_many(keys).items():
                 with suppress(NotFound):
-                    if entry := _decode(body):
-                        self._ahead[key] = ImageState(self._images.get(entry.image))
-                        stack.callback(self._ahead.pop, key, None)
+                    if entry := _decode_entry(body):
+                        self._prefetched[key] = ImageState(self._images.get(entry.image))
+                        stack.callback(self._prefetched.pop, key, None)
 
-    def _find_layer(self, apart: str, among: frozenset[str] | None) -> LocalLayer | None:
-        """Find a cached layer by its layer key, only in the images `among` if given."""
-        state = self._use_entry(self._get_place(f"{_APART}{apart}"))
+    def _find_layer(self, layer_key: str, image_ids: frozenset[str] | None) -> LocalLayer | None:
+        """Find a cached layer by its layer key, only in the images `image_ids` if given."""
+        state = self._use_entry(self._resolve_lookup_key(f"{_LAYER_KEY_PREFIX}{layer_key}"))
         if state is None or state.image is None:
             return None
-        return top_layer(state.image) if among is None or state.identity in among else None
+        return top_layer(state.image) if image_ids is None or state.identity in image_ids else None
 
     def _use_entry(self, digest: str) -> ImageState | None:
         """Return an entry's image and count the use; drop the entry if its image is gone."""
         with self._lock:
-            entry = self.entry(digest)
+            entry = self.find_entry(digest)
             if entry is None:
                 return None
             try:
@@ -259,62 +275,62 @@ class BuildCache:
         return state
 
     def _count_use(self, digest: str) -> None:
-        with self._counting:
-            _, count = self._used.get(digest, (0, 0))
-            self._used[digest] = (gotime.now_ns(), count + 1)
+        with self._uses_lock:
+            _, count = self._pending_uses.get(digest, (0, 0))
+            self._pending_uses[digest] = (gotime.now_ns(), count + 1)
 
-    def _note_places(self, key: CacheKey, step: StepPlace) -> None:
+    def _record_locations(self, key: CacheKey, step: StepLocation) -> None:
         """Record the current key of the step's locations; it is written at the next flush."""
-        for place in step.places():
-            name = f"{_AT}{place}"
-            if self._get_place(name) != key.digest:
+        for location in step.lookup_keys():
+            name = f"{_LOCATION_PREFIX}{location}"
+            if self._resolve_lookup_key(name) != key.digest:
                 with self._lock:
-                    self._places[name] = key.digest.encode()
+                    self._pending_locations[name] = key.digest.encode()
 
-    def _get_place(self, name: str) -> str:
+    def _resolve_lookup_key(self, name: str) -> str:
         """Return the cache key that a lookup document points to, or ""."""
         with self._lock:
-            waiting = self._places.get(name)
-        if waiting is not None:
-            return waiting.decode()
+            pending = self._pending_locations.get(name)
+        if pending is not None:
+            return pending.decode()
         try:
             return self._documents.get(name).decode()
         except NotFound:
             return ""
 
-    def _why(self, key: CacheKey, step: StepPlace) -> tuple[Reason, ...]:
+    def _explain_miss(self, key: CacheKey, step: StepLocation) -> tuple[Reason, ...]:
         """Explain a cache miss by comparing the step's inputs with its last build's."""
-        before = None
-        for place in step.places():
-            last = self._get_place(f"{_AT}{place}")
-            entry = self.entry(last) if last else None
+        previous = None
+        for location in step.lookup_keys():
+            last_key = self._resolve_lookup_key(f"{_LOCATION_PREFIX}{location}")
+            entry = self.find_entry(last_key) if last_key else None
             if entry is not None:
-                before = entry.before
+                previous = entry.before
                 break
-        return list_reasons(before, remember_inputs(key, step))
+        return list_reasons(previous, collect_inputs(key, step))
 
-    def _record(self, made: Sequence[SolvedStep]) -> None:
+    def _record(self, steps: Sequence[SolvedStep]) -> None:
         """Store a cache entry, and its lookup keys, for each step that made an image."""
         now_ns = gotime.now_ns()
         bodies: dict[str, bytes] = {}
-        for step_record in made:
-            if not isinstance(step_record.result, ImageState) or step_record.result.image is None:
+        for solved in steps:
+            if not isinstance(solved.result, ImageState) or solved.result.image is None:
                 continue
             entry = CachedStep(
-                image=step_record.result.image.id,
+                image=solved.result.image.id,
                 created_ns=now_ns,
                 used_ns=now_ns,
-                before=remember_inputs(step_record.key, step_record.step),
+                before=collect_inputs(solved.key, solved.step),
             )
-            bodies[step_record.key.digest] = msgspec.json.encode(entry)
-            if step_record.key.apart:
-                bodies[f"{_APART}{step_record.key.apart}"] = step_record.key.digest.encode()
-            if step_record.step.text:
-                for place in step_record.step.places():
-                    bodies[f"{_AT}{place}"] = step_record.key.digest.encode()
-        self._write_uses(bodies)
+            bodies[solved.key.digest] = msgspec.json.encode(entry)
+            if solved.key.apart:
+                bodies[f"{_LAYER_KEY_PREFIX}{solved.key.apart}"] = solved.key.digest.encode()
+            if solved.step.text:
+                for location in solved.step.lookup_keys():
+                    bodies[f"{_LOCATION_PREFIX}{location}"] = solved.key.digest.encode()
+        self._flush(bodies)
 
-    def _keep_result(self, image: Digest) -> None:
+    def _mark_result(self, image: Digest) -> None:
         """Record the image as the final result of a build."""
         name = f"{RESULT}{image}"
         try:
@@ -323,35 +339,35 @@ class BuildCache:
             self._documents.put(name, b"")
         self._images.reclaim(image)  # last: its change makes store/image_uses.py read the marker
 
-    def _write_uses(self, also: Mapping[str, bytes] | None = None) -> None:
-        """Write the pending uses and locations, and the documents `also`, in one transaction."""
-        with self._lock, self._counting:
-            used, self._used = self._used, {}
-            places, self._places = self._places, {}
-        bodies = dict(places)
-        for key, (when_ns, count) in used.items():
-            entry = self.entry(key)
+    def _flush(self, extra: Mapping[str, bytes] | None = None) -> None:
+        """Write the pending uses and locations, and the documents `extra`, in one transaction."""
+        with self._lock, self._uses_lock:
+            used, self._pending_uses = self._pending_uses, {}
+            locations, self._pending_locations = self._pending_locations, {}
+        bodies = dict(locations)
+        for key, (used_ns, count) in used.items():
+            entry = self.find_entry(key)
             if entry is not None:
-                entry = replace(entry, used_ns=when_ns, uses=entry.uses + count)
+                entry = replace(entry, used_ns=used_ns, uses=entry.uses + count)
                 bodies[key] = msgspec.json.encode(entry)
-        bodies.update(also or {})
+        bodies.update(extra or {})
         if bodies:
             self._documents.put_many(bodies)
             with self._lock:
                 if self._entries is not None:
-                    self._entries |= _summarise(bodies.items())
+                    self._entries |= _summarize_entries(bodies.items())
 
 
-def _summarise(documents: Iterable[tuple[str, bytes]]) -> dict[str, CachedStep]:
+def _summarize_entries(documents: Iterable[tuple[str, bytes]]) -> dict[str, CachedStep]:
     """Return the entries among the documents, without their inputs: these may be large."""
     return {
         key: replace(entry, before=StepInputs(text=entry.before.text, parts=_NO_PARTS))
         for key, body in documents
-        if ":" not in key and (entry := _decode(body)) is not None
+        if ":" not in key and (entry := _decode_entry(body)) is not None
     }
 
 
-def _decode(body: bytes) -> CachedStep | None:
+def _decode_entry(body: bytes) -> CachedStep | None:
     """Decode an entry; return None for one that an older version wrote."""
     try:
         return msgspec.json.decode(body, type=CachedStep)
@@ -364,17 +380,17 @@ class CacheView(StoreUser, kw_only=True):
 
     cache: StepCache
 
-    async def look_ahead(self, steps: Sequence[StepPlace]) -> AbstractContextManager[object]:
-        return await self.cache.look_ahead(steps)
+    async def prefetch(self, steps: Sequence[StepLocation]) -> AbstractContextManager[object]:
+        return await self.cache.prefetch(steps)
 
-    async def why(self, key: CacheKey, step: StepPlace) -> tuple[Reason, ...]:
-        return await self.cache.why(key, step)
+    async def explain_miss(self, key: CacheKey, step: StepLocation) -> tuple[Reason, ...]:
+        return await self.cache.explain_miss(key, step)
 
-    async def record(self, made: Sequence[SolvedStep]) -> None:
-        await self.cache.record(made)
+    async def record(self, steps: Sequence[SolvedStep]) -> None:
+        await self.cache.record(steps)
 
-    def running(self) -> AbstractContextManager[None]:
-        return self.cache.running()
+    def track_build(self) -> AbstractContextManager[None]:
+        return self.cache.track_build()
 
 
 class CacheFrom(CacheView, kw_only=True):
@@ -385,9 +401,9 @@ class CacheFrom(CacheView, kw_only=True):
 
     cache: BuildCache
     names: Sequence[str]
-    _known: frozenset[str] | None = None
+    _allowed: frozenset[str] | None = None
 
-    async def find(self, key: CacheKey, step: StepPlace) -> VertexResult | None:
+    async def find(self, key: CacheKey, step: StepLocation) -> VertexResult | None:
         """Return a step's cached result if it is a `--cache-from` image or an ancestor."""
         cached_step = await self.cache.find(key, step)
         return (
@@ -396,15 +412,15 @@ class CacheFrom(CacheView, kw_only=True):
             else None
         )
 
-    async def find_layer(self, apart: str) -> LocalLayer | None:
+    async def find_layer(self, layer_key: str) -> LocalLayer | None:
         """Find a layer by its layer key in the `--cache-from` images and their ancestors."""
-        return await self.cache.find_layer(apart, await self._get_allowed())
+        return await self.cache.find_layer(layer_key, await self._get_allowed())
 
     async def _get_allowed(self) -> frozenset[str]:
         """Return the ids of the `--cache-from` images and their ancestors, listed once."""
-        if self._known is None:
-            self._known = await self.workers.run(self._list_ancestors)
-        return self._known
+        if self._allowed is None:
+            self._allowed = await self.workers.run(self._list_ancestors)
+        return self._allowed
 
     def _list_ancestors(self) -> frozenset[str]:
         """List the ids of the `--cache-from` images and of all their ancestors."""

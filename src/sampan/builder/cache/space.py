@@ -9,67 +9,67 @@ from contextlib import AbstractContextManager
 
 from msgspec.structs import replace
 
-from sampan.builder.cache.keys import CacheKey, StepPlace
+from sampan.builder.cache.keys import CacheKey, StepLocation
 from sampan.builder.cache.records import SolvedStep, StepCache
 from sampan.builder.progress import Reason
 from sampan.builder.results import VertexResult
 from sampan.store.image_records import LocalLayer
 
-SPACE_ARGUMENT = "BUILDKIT_CACHE_MOUNT_NS"
+NAMESPACE_ARGUMENT = "BUILDKIT_CACHE_MOUNT_NS"
 
 
-def get_cache_space(build_args: Mapping[str, str | None]) -> str:
+def get_cache_namespace(build_args: Mapping[str, str | None]) -> str:
     """Return the name of the build's private cache; "" for the shared one."""
-    return build_args.get(SPACE_ARGUMENT) or ""
+    return build_args.get(NAMESPACE_ARGUMENT) or ""
 
 
-class CacheSpace:
+class NamespacedCache:
     """A StepCache wrapper that scopes all keys to one namespace."""
 
-    def __init__(self, cache: StepCache, space: str) -> None:
+    def __init__(self, cache: StepCache, namespace: str) -> None:
         self._cache = cache
-        self._space = space
+        self._namespace = namespace
 
-    async def find(self, key: CacheKey, step: StepPlace) -> VertexResult | None:
-        return await self._cache.find(self._convert_key(key), self._convert_step(step))
+    async def find(self, key: CacheKey, step: StepLocation) -> VertexResult | None:
+        return await self._cache.find(self._scope_key(key), self._scope_step(step))
 
-    async def look_ahead(self, steps: Sequence[StepPlace]) -> AbstractContextManager[object]:
-        return await self._cache.look_ahead([self._convert_step(step) for step in steps])
+    async def prefetch(self, steps: Sequence[StepLocation]) -> AbstractContextManager[object]:
+        return await self._cache.prefetch([self._scope_step(step) for step in steps])
 
-    async def find_layer(self, apart: str) -> LocalLayer | None:
+    async def find_layer(self, layer_key: str) -> LocalLayer | None:
         """Find a cached layer by its layer key, within this namespace only."""
-        return await self._cache.find_layer(self._hash_with_space(apart))
+        return await self._cache.find_layer(self._hash_with_namespace(layer_key))
 
-    async def why(self, key: CacheKey, step: StepPlace) -> tuple[Reason, ...]:
+    async def explain_miss(self, key: CacheKey, step: StepLocation) -> tuple[Reason, ...]:
         """Return the reasons why this namespace has no cached result for the step."""
-        return await self._cache.why(self._convert_key(key), self._convert_step(step))
+        return await self._cache.explain_miss(self._scope_key(key), self._scope_step(step))
 
-    async def record(self, made: Sequence[SolvedStep]) -> None:
-        own = [
+    async def record(self, steps: Sequence[SolvedStep]) -> None:
+        scoped = [
             SolvedStep(
-                self._convert_key(step_record.key),
-                self._convert_step(step_record.step),
-                step_record.result,
+                self._scope_key(solved.key),
+                self._scope_step(solved.step),
+                solved.result,
             )
-            for step_record in made
+            for solved in steps
         ]
-        await self._cache.record(own)
+        await self._cache.record(scoped)
 
-    def running(self) -> AbstractContextManager[None]:
+    def track_build(self) -> AbstractContextManager[None]:
         """Return a context that marks a build as running in the underlying cache."""
-        return self._cache.running()
+        return self._cache.track_build()
 
-    def _hash_with_space(self, digest: str) -> str:
-        return hashlib.sha256(f"{self._space}\0{digest}".encode()).hexdigest()
+    def _hash_with_namespace(self, digest: str) -> str:
+        return hashlib.sha256(f"{self._namespace}\0{digest}".encode()).hexdigest()
 
-    def _convert_key(self, key: CacheKey) -> CacheKey:
+    def _scope_key(self, key: CacheKey) -> CacheKey:
         """Hash the key's digests with the namespace, which makes the key private."""
         return replace(
             key,
-            digest=self._hash_with_space(key.digest),
-            apart=key.apart and self._hash_with_space(key.apart),
+            digest=self._hash_with_namespace(key.digest),
+            apart=key.apart and self._hash_with_namespace(key.apart),
         )
 
-    def _convert_step(self, step: StepPlace) -> StepPlace:
+    def _scope_step(self, step: StepLocation) -> StepLocation:
         """Prefix the step's build name with the namespace."""
-        return replace(step, build=f"{self._space}\0{step.build}")
+        return replace(step, build=f"{self._namespace}\0{step.build}")

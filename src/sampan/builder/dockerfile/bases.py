@@ -21,12 +21,12 @@ class BadBase(InvalidArgument):
         self.where = where
 
 
-def list_global_arguments(file: Dockerfile, given: Mapping[str, str | None]) -> dict[str, str]:
+def list_global_arguments(file: Dockerfile, build_args: Mapping[str, str | None]) -> dict[str, str]:
     """Return the values of the ARGs before the first FROM; those without a value are absent."""
     arguments: dict[str, str] = {}
     for arg in file.global_args:
         for name, default in arg.names:
-            value = given.get(name)
+            value = build_args.get(name)
             if value is None and default is not None:
                 value = expand_or_empty(default, arguments, file.escape)
             if value is not None:
@@ -53,12 +53,12 @@ def is_reference(text: str) -> bool:
     return True
 
 
-def check_bases(file: Dockerfile, given: Mapping[str, str | None]) -> None:
+def check_bases(file: Dockerfile, build_args: Mapping[str, str | None]) -> None:
     """Check that each FROM names an earlier stage or a valid image reference. Raises BadBase."""
-    known = dict.fromkeys(PLATFORM_ARGUMENTS, "x") | list_global_arguments(file, given)
+    variables = dict.fromkeys(PLATFORM_ARGUMENTS, "x") | list_global_arguments(file, build_args)
     for stage in file.stages:
         base = stage.base
-        name = expand(base.base, known, file.escape)
+        name = expand(base.base, variables, file.escape)
         if not name:
             raise BadBase(f"base name ({base.base}) should not be blank", base.where)
         if file.find_earlier(name, stage.index) is None and not is_reference(name):

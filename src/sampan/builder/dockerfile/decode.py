@@ -18,12 +18,12 @@ from sampan.lib.web.url_secrets import hide_credentials
 _STAGE_NAME = re.compile(r"[a-z][a-z0-9-_.]*")
 _RUN_FLAGS = ("mount", "network", "security", "device")
 _COPY_FLAGS = ("chown", "chmod", "link", "exclude")
-_NETWORKS = frozenset({"", "default", "none", "host"})
-_SECURITY = frozenset({"", "sandbox", "insecure"})
-_WITH_FLAGS = frozenset({"ADD", "COPY", "FROM", "HEALTHCHECK", "RUN"})
+_NETWORK_MODES = frozenset({"", "default", "none", "host"})
+_SECURITY_MODES = frozenset({"", "sandbox", "insecure"})
+_KEYWORDS_WITH_FLAGS = frozenset({"ADD", "COPY", "FROM", "HEALTHCHECK", "RUN"})
 _MILLISECOND_NS = 1_000_000
-_REPEATABLE = frozenset({"mount", "exclude", "device"})
-_SWITCHES = frozenset({"link", "parents", "keep-git-dir", "unpack"})
+_REPEATABLE_FLAGS = frozenset({"mount", "exclude", "device"})
+_BOOLEAN_FLAGS = frozenset({"link", "parents", "keep-git-dir", "unpack"})
 
 
 class InstructionFlags:
@@ -32,22 +32,22 @@ class InstructionFlags:
     Raises BadInstruction for unknown, repeated and value-less flags, and invalid booleans.
     """
 
-    def __init__(self, node: ParsedLine, *known: str) -> None:
+    def __init__(self, node: ParsedLine, *allowed: str) -> None:
         self._node = node
         self._values: dict[str, list[str]] = {}
         for word in node.flags:
             name, equals, value = word.removeprefix("--").partition("=")
-            if name not in known:
+            if name not in allowed:
                 raise BadInstruction(f"Unknown flag: {name}", node.where)
-            if name in self._values and name not in _REPEATABLE:
+            if name in self._values and name not in _REPEATABLE_FLAGS:
                 raise BadInstruction(f"Duplicate flag specified: {name}", node.where)
-            if not equals and name not in _SWITCHES:
+            if not equals and name not in _BOOLEAN_FLAGS:
                 raise BadInstruction(f"Missing a value on flag: {name}", node.where)
-            if name in _SWITCHES:
-                value = self._parse_switch(name, value if equals else "true")
+            if name in _BOOLEAN_FLAGS:
+                value = self._parse_boolean(name, value if equals else "true")
             self._values.setdefault(name, []).append(value)
 
-    def _parse_switch(self, name: str, value: str) -> str:
+    def _parse_boolean(self, name: str, value: str) -> str:
         """Return a boolean flag's value as "true" or "false"; refuse any other value."""
         lower = value.lower()
         if lower not in {"true", "false"}:
@@ -64,23 +64,23 @@ class InstructionFlags:
         """Return all values of a flag that may be repeated."""
         return tuple(self._values.get(name, ()))
 
-    def switch(self, name: str) -> bool | None:
+    def boolean(self, name: str) -> bool | None:
         """Return a boolean flag's value, or None if it wasn't given."""
-        return self.text(name) == "true" if self.given(name) else None
+        return self.text(name) == "true" if self.has(name) else None
 
-    def given(self, name: str) -> bool:
+    def has(self, name: str) -> bool:
         return name in self._values
 
 
 def decode(node: ParsedLine) -> kinds.Instruction:
     """Convert a node to its typed instruction. Raises BadInstruction."""
-    function = _DECODERS.get(node.keyword)
-    if function is None:
+    decoder = _DECODERS.get(node.keyword)
+    if decoder is None:
         raise BadInstruction(f"unknown instruction: {node.keyword}", node.where)
-    if node.keyword not in _WITH_FLAGS:
+    if node.keyword not in _KEYWORDS_WITH_FLAGS:
         # Raises for any flag.
         InstructionFlags(node)
-    return function(node)
+    return decoder(node)
 
 
 def _fail(node: ParsedLine, reason: str) -> NoReturn:
@@ -157,9 +157,9 @@ def _decode_run(node: ParsedLine) -> kinds.Instruction:
     flags = InstructionFlags(node, *_RUN_FLAGS)
     network = flags.text("network")
     security = flags.text("security")
-    if network not in _NETWORKS:
+    if network not in _NETWORK_MODES:
         _fail(node, f'unsupported network mode "{network}"')
-    if security not in _SECURITY:
+    if security not in _SECURITY_MODES:
         _fail(node, f'security "{security}" is not valid')
     return kinds.RunInstruction(
         text=node.text,
@@ -182,8 +182,8 @@ def _decode_mount(node: ParsedLine, text: str) -> MountFields:
 
 def _decode_copy(node: ParsedLine) -> kinds.Instruction:
     is_add = node.keyword == "ADD"
-    own = ("checksum", "keep-git-dir", "unpack") if is_add else ("from", "parents")
-    flags = InstructionFlags(node, *_COPY_FLAGS, *own)
+    extra_flags = ("checksum", "keep-git-dir", "unpack") if is_add else ("from", "parents")
+    flags = InstructionFlags(node, *_COPY_FLAGS, *extra_flags)
     if not node.words:
         _fail(node, f"{node.keyword} requires at least two arguments")
     if len(node.words) == 1:
@@ -209,12 +209,12 @@ def _decode_copy(node: ParsedLine) -> kinds.Instruction:
         from_stage=source_name,
         is_add=is_add,
         heredocs=node.heredocs,
-        link=bool(flags.switch("link")),
-        parents=bool(flags.switch("parents")),
+        link=bool(flags.boolean("link")),
+        parents=bool(flags.boolean("parents")),
         excludes=flags.texts("exclude"),
         checksum=flags.text("checksum"),
-        keep_git_dir=bool(flags.switch("keep-git-dir")),
-        unpack=flags.switch("unpack"),
+        keep_git_dir=bool(flags.boolean("keep-git-dir")),
+        unpack=flags.boolean("unpack"),
     )
 
 

@@ -15,7 +15,7 @@ from collections.abc import Container, Iterable, Mapping
 
 from sampan.errors import InvalidArgument
 
-_SPECIAL = frozenset("@*#?-$!0")
+_SPECIAL_PARAMETERS = frozenset("@*#?-$!0")
 _NAME = re.compile(r"[A-Za-z_][A-Za-z0-9_]*")
 _DIGITS = re.compile(r"[0-9]+")
 
@@ -28,7 +28,7 @@ class ExpansionFailed(InvalidArgument):
         super().__init__(f'failed to process "{quoted}": {reason}')
 
 
-class _Reason(Exception):
+class _ExpansionError(Exception):
     pass
 
 
@@ -37,20 +37,20 @@ def expand(word: str, variables: Mapping[str, str], escape: str = "\\") -> str:
 
     Raises ExpansionFailed.
     """
-    return _Expansion(word, variables, escape).result()[0]
+    return _Expansion(word, variables, escape).run()[0]
 
 
 def expand_words(word: str, variables: Mapping[str, str], escape: str = "\\") -> list[str]:
     """Expand a word like `expand`, and split it at unquoted blanks. Raises ExpansionFailed."""
-    return _Expansion(word, variables, escape).result()[1]
+    return _Expansion(word, variables, escape).run()[1]
 
 
-def expand_body(text: str, variables: Mapping[str, str], escape: str = "\\") -> str:
+def expand_heredoc(text: str, variables: Mapping[str, str], escape: str = "\\") -> str:
     """Expand a here-document: quotes remain, and the escape character is removed everywhere."""
-    return _Expansion(text, variables, escape, quotes=False).result()[0]
+    return _Expansion(text, variables, escape, quotes=False).run()[0]
 
 
-_UNDECLARED = frozenset({"BUILDKIT_SBOM_SCAN_CONTEXT", "BUILDKIT_SBOM_SCAN_STAGE"})
+_IMPLICIT_ARGUMENTS = frozenset({"BUILDKIT_SBOM_SCAN_CONTEXT", "BUILDKIT_SBOM_SCAN_STAGE"})
 
 
 class WatchedVariables(dict[str, str]):
@@ -60,57 +60,57 @@ class WatchedVariables(dict[str, str]):
     """
 
     def __init__(
-        self, known: Mapping[str, str], missed: dict[str, str], declared: Container[str] = ()
+        self, variables: Mapping[str, str], missed: dict[str, str], declared: Container[str] = ()
     ) -> None:
-        super().__init__(known)
+        super().__init__(variables)
         self._missed = missed
         self._declared = declared
 
     def __missing__(self, name: str) -> str:
-        self._note(name)
+        self._record_miss(name)
         return ""
 
     def find(self, name: str) -> str | None:
         """Return a variable's value, or record the name as missing and return None."""
         if name not in self:
-            self._note(name)
+            self._record_miss(name)
         return self.get(name)
 
-    def _note(self, name: str) -> None:
+    def _record_miss(self, name: str) -> None:
         """Record an undeclared variable as missed, with a suggestion of a similar name."""
-        if not name.isidentifier() or name in self._declared or name in _UNDECLARED:
+        if not name.isidentifier() or name in self._declared or name in _IMPLICIT_ARGUMENTS:
             return
         if name not in self._missed:
             self._missed[name] = suggest_name(name, self, "$")
 
 
-class _Words:
+class _WordSplitter:
     """Splits expanded text into words; quoted text is never split."""
 
     def __init__(self) -> None:
-        self.done: list[str] = []
-        self._open = ""
+        self.words: list[str] = []
+        self._current = ""
         self._started = False
 
-    def quoted(self, text: str) -> None:
+    def add_quoted(self, text: str) -> None:
         """Append quoted text to the current word, without splitting at whitespace."""
-        self._open += text
+        self._current += text
         self._started = True
 
-    def unquoted(self, text: str) -> None:
+    def add_unquoted(self, text: str) -> None:
         """Append unquoted text, starting a new word at whitespace."""
         for char in text:
             if char.isspace():
                 self.finish()
             else:
-                self._open += char
+                self._current += char
                 self._started = True
 
     def finish(self) -> None:
-        """End the current word, if one was begun, and add it to `done`."""
+        """End the current word, if one was begun, and add it to `words`."""
         if self._started:
-            self.done.append(self._open)
-        self._open = ""
+            self.words.append(self._current)
+        self._current = ""
         self._started = False
 
 
@@ -122,99 +122,101 @@ class _Expansion:
     ) -> None:
         self._quotes = quotes
         self._word = word
-        self._at = 0
+        self._position = 0
         self._variables = variables
         self._escape = escape
 
-    def result(self) -> tuple[str, list[str]]:
+    def run(self) -> tuple[str, list[str]]:
         """Return the expanded text, and the same split into words."""
-        words = _Words()
+        words = _WordSplitter()
         try:
             text = self._expand_until("", words)
-        except _Reason as reason:
+        except _ExpansionError as reason:
             raise ExpansionFailed(self._word, str(reason)) from reason
         words.finish()
-        return text, words.done
+        return text, words.words
 
     def _peek(self) -> str:
-        return self._word[self._at : self._at + 1]
+        return self._word[self._position : self._position + 1]
 
     def _take_char(self) -> str:
         char = self._peek()
-        self._at += 1
+        self._position += 1
         return char
 
     def _expand_until(
-        self, stop: str, words: _Words | None = None, *, raw_escapes: bool = False
+        self, stop: str, words: _WordSplitter | None = None, *, raw_escapes: bool = False
     ) -> str:
         """Expand up to `stop` (consumed) or, without one, to the end."""
-        words = words or _Words()
+        words = words or _WordSplitter()
         text = ""
         while char := self._peek():
             if char == stop:
-                self._at += 1
+                self._position += 1
                 return text
             if char == "'" and self._quotes:
-                piece = self._read_single_quoted()
-                words.quoted(piece)
+                part = self._read_single_quoted()
+                words.add_quoted(part)
             elif char == '"' and self._quotes:
-                piece = self._read_double_quoted()
-                words.quoted(piece)
+                part = self._read_double_quoted()
+                words.add_quoted(part)
             elif char == "$":
-                piece = self._read_variable()
-                words.unquoted(piece)
+                part = self._read_variable()
+                words.add_unquoted(part)
             elif char == self._escape:
-                piece = self._read_escaped(keep=raw_escapes)
-                words.quoted(piece)
+                part = self._read_escaped(keep=raw_escapes)
+                words.add_quoted(part)
             else:
-                piece = self._take_char()
-                words.unquoted(piece)
-            text += piece
+                part = self._take_char()
+                words.add_unquoted(part)
+            text += part
         if stop:
-            raise _Reason("unexpected end of statement while looking for matching " + stop)
+            raise _ExpansionError("unexpected end of statement while looking for matching " + stop)
         return text
 
     def _read_escaped(self, *, keep: bool) -> str:
         """Consume an escape and return the character after it; with `keep`, return both."""
         escape = self._take_char()
         following = self._peek()
-        self._at += 1
+        self._position += 1
         return escape + following if keep else following
 
     def _read_single_quoted(self) -> str:
-        end = self._word.find("'", self._at + 1)
+        end = self._word.find("'", self._position + 1)
         if end < 0:
-            raise _Reason("unexpected end of statement while looking for matching single-quote")
-        text = self._word[self._at + 1 : end]
-        self._at = end + 1
+            raise _ExpansionError(
+                "unexpected end of statement while looking for matching single-quote"
+            )
+        text = self._word[self._position + 1 : end]
+        self._position = end + 1
         return text
 
     def _read_double_quoted(self) -> str:
-        self._at += 1
+        self._position += 1
         text = ""
         while char := self._peek():
             if char == '"':
-                self._at += 1
+                self._position += 1
                 return text
             if char == "$":
                 text += self._read_variable()
                 continue
-            self._at += 1
+            self._position += 1
             if char == self._escape and self._peek() in {'"', "$", self._escape}:
                 char = self._take_char()
             text += char
-        raise _Reason("unexpected end of statement while looking for matching double-quote")
+        raise _ExpansionError("unexpected end of statement while looking for matching double-quote")
 
     def _read_variable(self) -> str:
         """Consume `$name` or `${...}` and return its expanded value."""
-        self._at += 1
+        self._position += 1
         if self._peek() != "{":
             name = self._read_name()
             return self._look_up(name) if name else "$"
-        self._at += 1
+        self._position += 1
         following = self._peek()
         if following in {"}", "{", ":"} or not following:
-            raise _Reason("syntax error: bad substitution")
+            raise _ExpansionError("syntax error: bad substitution")
         name = self._read_name()
         return self._substitute(name)
 
@@ -227,24 +229,26 @@ class _Expansion:
 
     def _read_name(self) -> str:
         for pattern in (_NAME, _DIGITS):
-            match = pattern.match(self._word, self._at)
+            match = pattern.match(self._word, self._position)
             if match:
-                self._at = match.end()
+                self._position = match.end()
                 return match[0]
-        return self._take_char() if self._peek() in _SPECIAL and self._peek() else ""
+        return self._take_char() if self._peek() in _SPECIAL_PARAMETERS and self._peek() else ""
 
     def _substitute(self, name: str) -> str:
         """Consume the rest of `${name...}` and return the value with its modifier applied."""
         if name and self._peek() == "}":
-            self._at += 1
+            self._position += 1
             return self._look_up(name)
-        known = self._variables
-        value = known.find(name) if isinstance(known, WatchedVariables) else known.get(name)
+        variables = self._variables
+        value = (
+            variables.find(name) if isinstance(variables, WatchedVariables) else variables.get(name)
+        )
         match self._take_char():
             case ":":
                 operator = self._take_char()
                 if operator not in {"-", "+", "?"}:
-                    raise _Reason(f"unsupported modifier ({operator}) in substitution")
+                    raise _ExpansionError(f"unsupported modifier ({operator}) in substitution")
                 return self._apply_default(operator, name, value or None, "empty")
             case ("-" | "+" | "?") as operator if name:
                 return self._apply_default(operator, name, value, "unset")
@@ -253,26 +257,26 @@ class _Expansion:
             case "/" if name:
                 return self._replace(value or "")
             case "":
-                raise _Reason("syntax error: missing '}'")
+                raise _ExpansionError("syntax error: missing '}'")
             case _:
-                raise _Reason("missing ':' in substitution")
+                raise _ExpansionError("missing ':' in substitution")
 
-    def _apply_default(self, operator: str, name: str, value: str | None, lacking: str) -> str:
-        """Evaluate `${name-word}`, `+word` or `?word`; `lacking` is "unset" or "empty"."""
+    def _apply_default(self, operator: str, name: str, value: str | None, condition: str) -> str:
+        """Evaluate `${name-word}`, `+word` or `?word`; `condition` is "unset" or "empty"."""
         word = self._expand_until("}")
         if operator == "-":
             return word if value is None else value
         if operator == "+":
             return "" if value is None else word
         if value is None:
-            raise _Reason(f"{name}: {word or f'is not allowed to be {lacking}'}")
+            raise _ExpansionError(f"{name}: {word or f'is not allowed to be {condition}'}")
         return value
 
     def _trim(self, operator: str, value: str) -> str:
         """Read a pattern and strip it from the value's start (`#`) or end (`%`)."""
         longest = self._peek() == operator
         if longest:
-            self._at += 1
+            self._position += 1
         pattern = self._compile_pattern(self._expand_until("}", raw_escapes=True), greedy=longest)
         if operator == "#":
             match = re.match(pattern, value, re.DOTALL)
@@ -285,44 +289,44 @@ class _Expansion:
 
     def _replace(self, value: str) -> str:
         """Read the rest of `${name/pattern/replacement}` and apply it to the value."""
-        every = self._peek() == "/"
-        if every:
-            self._at += 1
+        replace_all = self._peek() == "/"
+        if replace_all:
+            self._position += 1
         pattern = self._compile_pattern(self._expand_until("/", raw_escapes=True), greedy=True)
         replacement = self._expand_until("}")
         if not pattern:
             return value
         return re.sub(
-            pattern, lambda _: replacement, value, count=0 if every else 1, flags=re.DOTALL
+            pattern, lambda _: replacement, value, count=0 if replace_all else 1, flags=re.DOTALL
         )
 
     def _compile_pattern(self, text: str, *, greedy: bool) -> str:
         """Translate a shell pattern with `*` and `?` to a regular expression."""
-        out = ""
+        regex = ""
         position = 0
         while position < len(text):
             char = text[position]
             position += 1
             if char == self._escape and position < len(text):
-                out += re.escape(text[position])
+                regex += re.escape(text[position])
                 position += 1
             elif char == "*":
-                out += ".*" if greedy else ".*?"
+                regex += ".*" if greedy else ".*?"
             elif char == "?":
-                out += "."
+                regex += "."
             else:
-                out += re.escape(char)
-        return out
+                regex += re.escape(char)
+        return regex
 
 
-_FAR = 3  # suggestions must have a smaller edit distance
+_EDIT_DISTANCE_LIMIT = 3  # suggestions must have a smaller edit distance
 
 
-def find_near(name: str, known: Iterable[str]) -> str:
+def find_similar(name: str, candidates: Iterable[str]) -> str:
     """Return the most similar known name; "" if none is similar, or if `name` is known."""
     best = ""
-    distance = _FAR
-    for other in known:
+    distance = _EDIT_DISTANCE_LIMIT
+    for other in candidates:
         if other == name:
             return ""
         if abs(len(other) - len(name)) < distance:
@@ -333,20 +337,20 @@ def find_near(name: str, known: Iterable[str]) -> str:
     return best
 
 
-def suggest_name(name: str, known: Iterable[str], mark: str = "") -> str:
-    """Return " (did you mean ...?)" with a similar known name after `mark`, or ""."""
-    near = find_near(name, known)
-    return f" (did you mean {mark}{near}?)" if near else ""
+def suggest_name(name: str, candidates: Iterable[str], prefix: str = "") -> str:
+    """Return " (did you mean ...?)" with a similar known name after `prefix`, or ""."""
+    similar = find_similar(name, candidates)
+    return f" (did you mean {prefix}{similar}?)" if similar else ""
 
 
 def _count_edits(word: str, other: str) -> int:
     """Return the Levenshtein distance between two words."""
     row = list(range(len(other) + 1))
     for count, letter in enumerate(word, 1):
-        before, row[0] = row[0], count
-        for index, there in enumerate(other, 1):
-            before, row[index] = (
+        diagonal, row[0] = row[0], count
+        for index, other_letter in enumerate(other, 1):
+            diagonal, row[index] = (
                 row[index],
-                min(row[index] + 1, row[index - 1] + 1, before + (letter != there)),
+                min(row[index] + 1, row[index - 1] + 1, diagonal + (letter != other_letter)),
             )
     return row[-1]

@@ -7,15 +7,15 @@ from sampan.lib.globbing import ANY, FOLDERS, STAR, Matcher, match_parts
 
 
 @lru_cache(maxsize=1024)
-def make_matcher(pattern: str, *, below: bool = False) -> Matcher:
+def make_matcher(pattern: str, *, match_children: bool = False) -> Matcher:
     """Return a predicate that matches whole names against a pattern.
 
     With `match_children`, paths under a match also pass. Raises re.error for an invalid pattern.
     """
-    return match_parts(_parts(pattern), below=below)
+    return match_parts(_split_pattern(pattern), below=match_children)
 
 
-def _parts(pattern: str) -> list[str]:
+def _split_pattern(pattern: str) -> list[str]:
     """Split a pattern into stars and regular expressions of one character each."""
     segments: list[str] = []
     position = 0

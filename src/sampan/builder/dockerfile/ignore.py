@@ -34,13 +34,13 @@ class IgnoreRules:
         for line in text.removeprefix("\ufeff").splitlines():
             if line.startswith("#") or not line.strip():
                 continue
-            self._add(line.strip())
+            self._add_rule(line.strip())
         for pattern in patterns:
-            self._add(pattern)
+            self._add_rule(pattern)
 
-    def _add(self, pattern: str) -> None:
-        keep = pattern.startswith("!")
-        if keep:
+    def _add_rule(self, pattern: str) -> None:
+        is_exception = pattern.startswith("!")
+        if is_exception:
             pattern = pattern[1:].strip()
             if not pattern:
                 raise BadIgnorePattern("!")
@@ -49,33 +49,37 @@ class IgnoreRules:
         if cleaned == ".":
             return
         try:
-            matches = make_matcher(cleaned, below=True)
+            matches = make_matcher(cleaned, match_children=True)
         except re.error as error:
             raise BadIgnorePattern(pattern) from error
-        self._rules.append((matches, keep, cleaned))
+        self._rules.append((matches, is_exception, cleaned))
 
     def __bool__(self) -> bool:
         return bool(self._rules)
 
     @property
-    def certain(self) -> Callable[[str], bool] | None:
+    def lint_predicate(self) -> Callable[[str], bool] | None:
         """The exclusion predicate for lint; None without rules or with a `!` exception."""
-        return self.excluded if self and not any(keep for _, keep, _ in self._rules) else None
+        return (
+            self.is_excluded
+            if self and not any(is_exception for _, is_exception, _ in self._rules)
+            else None
+        )
 
-    def excluded(self, path: str) -> bool:
+    def is_excluded(self, path: str) -> bool:
         """Return whether the rules leave out `path`, which is relative and has no leading "./"."""
         result = False
-        for matches, keep, _ in self._rules:
-            if result == keep and matches(path):
-                result = not keep
+        for matches, is_exception, _ in self._rules:
+            if result == is_exception and matches(path):
+                result = not is_exception
         return result
 
     def can_include_below(self, directory: str) -> bool:
         """Return whether an exception can match a path below this excluded directory."""
-        for matches, keep, pattern in reversed(self._rules):
-            if keep and _can_match_below(pattern, directory):
+        for matches, is_exception, pattern in reversed(self._rules):
+            if is_exception and _can_match_below(pattern, directory):
                 return True
-            if not keep and matches(directory):  # it overrides all earlier exceptions
+            if not is_exception and matches(directory):  # it overrides all earlier exceptions
                 return False
         return False
 

@@ -23,8 +23,8 @@ from sampan.builder.dockerfile.source import DockerfileSyntax, SourceRange
 _DIRECTIVE = re.compile(r"#\s*([a-zA-Z][a-zA-Z0-9]*)\s*=\s*(.+?)\s*")
 _HEREDOC = re.compile(r"(\d*)<<(-?)([^<\s].*)")
 _TAKES_HEREDOC = re.compile(r"\s*(?:ONBUILD\s+)?(?:RUN|COPY|ADD)\s", re.IGNORECASE)
-MOST_INSTRUCTIONS = 2000  # each stores an image with its full history, so cost is quadratic
-_LINE_LIMIT = 65535  # as in the reference parser
+MAX_INSTRUCTIONS = 2000  # each stores an image with its full history, so cost is quadratic
+_MAX_LINE_BYTES = 65535  # as in the reference parser
 _DIRECTIVES = frozenset({"escape", "syntax", "check"})
 
 
@@ -46,7 +46,7 @@ class LogicalLine(Struct, frozen=True):
     comment: str = ""
 
 
-class Lexed(Struct, frozen=True):
+class LexResult(Struct, frozen=True):
     """`gaps` are the last lines of instructions that have empty lines inside."""
 
     lines: tuple[LogicalLine, ...]
@@ -55,22 +55,25 @@ class Lexed(Struct, frozen=True):
     gaps: tuple[SourceRange, ...]
 
 
-def lex(text: str) -> Lexed:
+def lex(text: str) -> LexResult:
     """Split a Dockerfile into logical lines and parser directives. Raises DockerfileSyntax."""
     physical = [line.removesuffix("\r") for line in text.removeprefix("\ufeff").split("\n")]
     for number, line in enumerate(physical, 1):
-        if len(line) > _LINE_LIMIT // 4 and len(line.encode("utf-8", "replace")) > _LINE_LIMIT:
+        if (
+            len(line) > _MAX_LINE_BYTES // 4
+            and len(line.encode("utf-8", "replace")) > _MAX_LINE_BYTES
+        ):
             raise DockerfileSyntax(
-                f"dockerfile line greater than maximum allowed size of {_LINE_LIMIT}",
+                f"dockerfile line greater than maximum allowed size of {_MAX_LINE_BYTES}",
                 SourceRange(number, number),
             )
     directives = _read_directives(physical)
     escape = directives.get("escape", "\\")
-    reader = _Reader(physical, escape, first=len(directives))
-    lines = tuple(islice(reader.logical_lines(), MOST_INSTRUCTIONS + 1))
-    if len(lines) > MOST_INSTRUCTIONS:
-        raise DockerfileSyntax(f"more than {MOST_INSTRUCTIONS} instructions", lines[-1].where)
-    return Lexed(lines, escape, directives, tuple(reader.gaps))
+    reader = _LineReader(physical, escape, first=len(directives))
+    lines = tuple(islice(reader.read_logical_lines(), MAX_INSTRUCTIONS + 1))
+    if len(lines) > MAX_INSTRUCTIONS:
+        raise DockerfileSyntax(f"more than {MAX_INSTRUCTIONS} instructions", lines[-1].where)
+    return LexResult(lines, escape, directives, tuple(reader.gaps))
 
 
 def _read_directives(physical: list[str]) -> dict[str, str]:
@@ -92,40 +95,40 @@ def _read_directives(physical: list[str]) -> dict[str, str]:
     return directives
 
 
-class _Reader:
+class _LineReader:
     """One pass over the physical lines."""
 
     def __init__(self, physical: list[str], escape: str, first: int = 0) -> None:
         self._physical = physical
-        self._next = first
+        self._next_index = first
         self._escape = escape
         quoted = re.escape(escape)
-        self._continues = re.compile(rf"(?:(?P<kept>[^{quoted}])|^){quoted}[ \t]*$")
-        self._gap = False
+        self._continuation = re.compile(rf"(?:(?P<kept>[^{quoted}])|^){quoted}[ \t]*$")
+        self._has_gap = False
         self._comment: list[str] = []
         self.gaps: list[SourceRange] = []
 
-    def logical_lines(self) -> Iterator[LogicalLine]:
+    def read_logical_lines(self) -> Iterator[LogicalLine]:
         """Yield each instruction with its continuation lines joined and heredocs read."""
-        while self._next < len(self._physical):
-            start = self._next
+        while self._next_index < len(self._physical):
+            start = self._next_index
             line = self._physical[start].lstrip()
-            self._next += 1
+            self._next_index += 1
             if not line or line.startswith("#"):
                 if line:
-                    self._note_comment(line[1:].strip())
+                    self._add_comment_line(line[1:].strip())
                 continue
             text = self._join_continuations(line)
-            end = self._next
+            end = self._next_index
             if text.strip():
                 heredocs = self._read_heredocs(text, start)
-                where = SourceRange(start + 1, self._next)
-                if self._gap:
+                where = SourceRange(start + 1, self._next_index)
+                if self._has_gap:
                     self.gaps.append(SourceRange(end, end))
                 yield LogicalLine(text.strip(), where, heredocs, "\n".join(self._comment))
             self._comment = []
 
-    def _note_comment(self, comment: str) -> None:
+    def _add_comment_line(self, comment: str) -> None:
         """Add a line to the current comment; an empty comment line begins a new one."""
         if comment:
             self._comment.append(comment)
@@ -134,23 +137,23 @@ class _Reader:
 
     def _join_continuations(self, line: str) -> str:
         """Return the line with its continuation lines, which are consumed."""
-        text, more = self._cut(line)
-        self._gap = False
-        while more and self._next < len(self._physical):
-            line = self._physical[self._next]
-            self._next += 1
+        text, is_continued = self._strip_continuation(line)
+        self._has_gap = False
+        while is_continued and self._next_index < len(self._physical):
+            line = self._physical[self._next_index]
+            self._next_index += 1
             if line.lstrip().startswith("#"):
                 continue
             if not line.strip():
-                self._gap = True
+                self._has_gap = True
                 continue
-            part, more = self._cut(line)
+            part, is_continued = self._strip_continuation(line)
             text += part
         return text
 
-    def _cut(self, line: str) -> tuple[str, bool]:
+    def _strip_continuation(self, line: str) -> tuple[str, bool]:
         """Remove a continuation mark from a line's end; also return whether there was one."""
-        match = self._continues.search(line)
+        match = self._continuation.search(line)
         if match is None:
             return line, False
         return line[: match.start()] + (match["kept"] or ""), True
@@ -173,15 +176,15 @@ class _Reader:
 
     def _read_heredoc_body(self, name: str, *, strip_tabs: bool, start: int) -> str:
         body: list[str] = []
-        while self._next < len(self._physical):
-            line = self._physical[self._next]
-            self._next += 1
+        while self._next_index < len(self._physical):
+            line = self._physical[self._next_index]
+            self._next_index += 1
             if strip_tabs:
                 line = line.lstrip("\t")
             if line == name:
                 return "".join(body)
             body.append(line + "\n")
-        raise DockerfileSyntax("unterminated heredoc", SourceRange(start + 1, self._next))
+        raise DockerfileSyntax("unterminated heredoc", SourceRange(start + 1, self._next_index))
 
 
 def split_words(text: str, escape: str) -> list[str]:

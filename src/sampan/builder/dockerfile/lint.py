@@ -26,17 +26,17 @@ from sampan.builder.dockerfile.bases import (
 )
 from sampan.builder.dockerfile.expand import WatchedVariables, expand, suggest_name
 from sampan.builder.dockerfile.parser import ParsedLine
-from sampan.builder.dockerfile.rules import CHECK_ARGUMENT, LintRule, RuleChoice, parse_checks
+from sampan.builder.dockerfile.rules import CHECK_ARGUMENT, LintRule, RuleSelection, parse_checks
 from sampan.builder.dockerfile.source import SourceRange
 from sampan.builder.dockerfile.stages import Dockerfile, DockerfileStage
-from sampan.builder.dockerfile.undefined import EnvironmentOf, find_by_values
+from sampan.builder.dockerfile.undefined import EnvironmentOf, check_variables
 from sampan.errors import InvalidArgument
 
 Excluded = Callable[[str], bool]
 
-_RESERVED = frozenset({"context", "scratch"})
+_RESERVED_STAGE_NAMES = frozenset({"context", "scratch"})
 # File-level rules, which a `check` comment above an instruction cannot override.
-_OF_FILE = frozenset(
+_FILE_LEVEL_RULES = frozenset(
     {
         *(
             LintRule.NoEmptyContinuation,
@@ -51,13 +51,13 @@ _ONE_PER_STAGE = {
     "ENTRYPOINT": kinds.Entrypoint,
     "HEALTHCHECK": kinds.HealthCheck,
 }
-_PROGRAMS: Mapping[type, str] = {kinds.Cmd: "CMD", kinds.Entrypoint: "ENTRYPOINT"}
-_SECRET = re.compile(
+_COMMAND_KEYWORDS: Mapping[type, str] = {kinds.Cmd: "CMD", kinds.Entrypoint: "ENTRYPOINT"}
+_SECRET_NAME = re.compile(
     r"(?i)(?:_|^)(?:apikey|auth|credentials?|key|password|pword|passwd|secret|token)(?:_|$)"
 )
-_HARMLESS = re.compile(r"(?i)(?:_|^)(?:public|file|version)(?:_|$)")
+_NON_SECRET_NAME = re.compile(r"(?i)(?:_|^)(?:public|file|version)(?:_|$)")
 _CONSTANT_PLATFORM = re.compile(r"[^$]+")
-_ANYTHING = "\0"  # only a match-all pattern matches it
+_ARBITRARY_PATH = "\0"  # only a match-all pattern matches it
 
 
 class LintWarning(Struct, frozen=True):
@@ -66,7 +66,7 @@ class LintWarning(Struct, frozen=True):
     where: SourceRange
 
 
-class Linted(Struct, frozen=True):
+class LintResult(Struct, frozen=True):
     """The lint result; `is_error` means that warnings fail the build."""
 
     warnings: tuple[LintWarning, ...]
@@ -74,49 +74,55 @@ class Linted(Struct, frozen=True):
 
 
 class LintFailed(InvalidArgument):
-    def __init__(self, linted: Linted) -> None:
-        names = sorted({warning.rule.name for warning in linted.warnings})
+    def __init__(self, result: LintResult) -> None:
+        names = sorted({warning.rule.name for warning in result.warnings})
         super().__init__(f"lint violation found for rules: {', '.join(names)}")
-        self.where = linted.warnings[0].where
+        self.where = result.warnings[0].where
 
 
-def choose_checks(file: Dockerfile, given: Mapping[str, str | None]) -> RuleChoice:
+def select_rules(file: Dockerfile, build_args: Mapping[str, str | None]) -> RuleSelection:
     """Return the rule selection in the build argument, or else in the file's directive."""
-    return parse_checks(given.get(CHECK_ARGUMENT) or file.directives.get("check", ""))
+    return parse_checks(build_args.get(CHECK_ARGUMENT) or file.directives.get("check", ""))
 
 
 def lint(
     file: Dockerfile,
-    given: Mapping[str, str | None] | None = None,
+    build_args: Mapping[str, str | None] | None = None,
     *,
     excluded: Excluded | None = None,
     environment_of: EnvironmentOf | None = None,
-) -> Linted:
+) -> LintResult:
     """Return the warnings of the selected rules, in file order.
 
     `excluded` tests a path against .dockerignore, for CopyIgnoredFile. `environment_of` returns a
     base image's environment variables, for UndefinedVar. Raises BadCheck for an invalid `check`
     option.
     """
-    checks = choose_checks(file, given or {})
+    checks = select_rules(file, build_args or {})
     warnings = [*_check_text(file)]
     if environment_of is not None:
         defaults = list_global_arguments(file, {})
-        for rule, where, facts in find_by_values(file, environment_of, given or {}, defaults):
-            warnings.append(make_warning(rule, where, *facts))
+        for rule, where, message_args in check_variables(
+            file, environment_of, build_args or {}, defaults
+        ):
+            warnings.append(make_warning(rule, where, *message_args))
     warnings += _check_workdirs(file)
     for stage in file.stages:
         warnings += _check_stage(stage, excluded)
-    above = {node.where.first_line: checks.beside(node.comment) for node in file.nodes}
-    wanted = [
+    checks_by_line = {
+        node.where.first_line: checks.merge_comment(node.comment) for node in file.nodes
+    }
+    reported = [
         warning
         for warning in warnings
-        if (checks if warning.rule in _OF_FILE else above[warning.where.first_line]).wants(
-            warning.rule
-        )
+        if (
+            checks
+            if warning.rule in _FILE_LEVEL_RULES
+            else checks_by_line[warning.where.first_line]
+        ).is_enabled(warning.rule)
     ]
-    wanted.sort(key=lambda warning: warning.where.first_line)
-    return Linted(tuple(wanted), checks.is_error)
+    reported.sort(key=lambda warning: warning.where.first_line)
+    return LintResult(tuple(reported), checks.is_error)
 
 
 @lru_cache(4)
@@ -125,9 +131,9 @@ def _check_text(file: Dockerfile) -> tuple[LintWarning, ...]:
     return (*_check_lines(file), *_check_froms(file, defaults), *_check_shells(file))
 
 
-def make_warning(rule: LintRule, where: SourceRange, *facts: object) -> LintWarning:
-    """Build a rule's warning, with `facts` filled into the rule's message."""
-    return LintWarning(rule, rule.text.format(*facts), where)
+def make_warning(rule: LintRule, where: SourceRange, *message_args: object) -> LintWarning:
+    """Build a rule's warning, with `message_args` filled into the rule's message."""
+    return LintWarning(rule, rule.text.format(*message_args), where)
 
 
 # --- lines ----------------------------------------------------------------------------------
@@ -142,24 +148,24 @@ def _check_lines(file: Dockerfile) -> Iterator[LintWarning]:
     stage_names = [stage.name for stage in file.stages]
     names = iter(stage_names)
     for node in file.nodes:
-        own = next(names) if node.keyword == "FROM" else ""
+        stage_name = next(names) if node.keyword == "FROM" else ""
         yield from _check_node(node)
-        yield from _check_description(node, own)
+        yield from _check_description(node, stage_name)
 
 
 def _check_casing(nodes: tuple[ParsedLine, ...]) -> Iterator[LintWarning]:
     """Warn of keywords whose case differs from the majority; a tie favors uppercase."""
-    shapes = Counter(
+    case_counts = Counter(
         "lowercase" if node.keyword_as_written.islower() else "uppercase"
         for node in nodes
         if node.keyword_as_written.islower() or node.keyword_as_written.isupper()
     )
-    is_lower = shapes["lowercase"] > shapes["uppercase"]
+    is_lower = case_counts["lowercase"] > case_counts["uppercase"]
     majority = "lowercase" if is_lower else "uppercase"
     for node in nodes:
-        written = node.keyword_as_written
-        if written != (written.lower() if is_lower else written.upper()):
-            yield make_warning(LintRule.ConsistentInstructionCasing, node.where, written, majority)
+        spelling = node.keyword_as_written
+        if spelling != (spelling.lower() if is_lower else spelling.upper()):
+            yield make_warning(LintRule.ConsistentInstructionCasing, node.where, spelling, majority)
 
 
 def _check_node(node: ParsedLine) -> Iterator[LintWarning]:
@@ -204,13 +210,13 @@ def _check_description(node: ParsedLine, stage_name: str) -> Iterator[LintWarnin
 def _check_froms(file: Dockerfile, defaults: Mapping[str, str]) -> Iterator[LintWarning]:
     """Lint the stage name, platform and base image of each FROM line."""
     declared = {name: "" for arg in file.global_args for name, _ in arg.names}
-    known = {**dict.fromkeys(PLATFORM_ARGUMENTS, "x"), **defaults}
+    variables = {**dict.fromkeys(PLATFORM_ARGUMENTS, "x"), **defaults}
     seen: set[str] = set()
     for node, stage in zip(_list_froms(file), file.stages, strict=True):
         yield from _check_stage_name(node, stage, seen)
         seen.add(stage.name)
         yield from _check_platform(stage)
-        yield from _check_base(stage, {**declared, **known}, known, file.escape)
+        yield from _check_base(stage, {**declared, **variables}, variables, file.escape)
 
 
 def _list_froms(file: Dockerfile) -> Iterator[ParsedLine]:
@@ -223,13 +229,13 @@ def _check_stage_name(
     """Warn of wrong casing in `FROM .. AS name`, and of a reserved or repeated name."""
     if not stage.name:
         return
-    _, keyword, written = node.words
-    if written != written.lower():
-        yield make_warning(LintRule.StageNameCasing, node.where, written)
+    _, keyword, spelling = node.words
+    if spelling != spelling.lower():
+        yield make_warning(LintRule.StageNameCasing, node.where, spelling)
     first = node.keyword_as_written
     if (first.isupper() and not keyword.isupper()) or (first.islower() and not keyword.islower()):
         yield make_warning(LintRule.FromAsCasing, node.where, keyword, first)
-    if stage.name in _RESERVED:
+    if stage.name in _RESERVED_STAGE_NAMES:
         yield make_warning(LintRule.ReservedStageName, node.where, stage.name)
     if stage.name in seen:
         yield make_warning(LintRule.DuplicateStageName, node.where, stage.name)
@@ -261,10 +267,10 @@ def _check_base(
                 LintRule.UndefinedArgInFrom, base.where, name, suggest_name(name, declared)
             )
     try:
-        by_default = expand(base.base, defaults, escape)
+        default_base = expand(base.base, defaults, escape)
     except InvalidArgument:
         return  # the build reports this error
-    if not is_reference(by_default):
+    if not is_reference(default_base):
         yield make_warning(LintRule.InvalidDefaultArgInFrom, base.where, base.base)
 
 
@@ -278,24 +284,24 @@ def _is_shell_form(step: kinds.Instruction) -> bool:
 
 def _check_shells(file: Dockerfile) -> Iterator[LintWarning]:
     """Warn of CMD and ENTRYPOINT in shell form, unless the stage or its base has a SHELL."""
-    chosen: list[bool] = []
+    stage_has_shell: list[bool] = []
     for stage in file.stages:
-        below = file.find_earlier(stage.base.base, stage.index)
-        has_shell = below is not None and chosen[below.index]
+        base_stage = file.find_earlier(stage.base.base, stage.index)
+        has_shell = base_stage is not None and stage_has_shell[base_stage.index]
         for step in stage.instructions:
             has_shell = has_shell or isinstance(step, kinds.Shell)
-            keyword = _PROGRAMS.get(type(step))
+            keyword = _COMMAND_KEYWORDS.get(type(step))
             if keyword and not has_shell and _is_shell_form(step):
                 yield make_warning(LintRule.JSONArgsRecommended, step.where, keyword)
-        chosen.append(has_shell)
+        stage_has_shell.append(has_shell)
 
 
 def _check_workdirs(file: Dockerfile) -> Iterator[LintWarning]:
     """Warn of a relative first WORKDIR in a stage and its bases, unless it has variables."""
-    has_one: list[bool] = []
+    has_workdir: list[bool] = []
     for stage in file.stages:
-        below = file.find_earlier(stage.base.base, stage.index)
-        has_one.append(below is not None and has_one[below.index])
+        base_stage = file.find_earlier(stage.base.base, stage.index)
+        has_workdir.append(base_stage is not None and has_workdir[base_stage.index])
         first = next(
             (
                 instruction
@@ -304,9 +310,9 @@ def _check_workdirs(file: Dockerfile) -> Iterator[LintWarning]:
             ),
             None,
         )
-        if first is None or has_one[-1]:
+        if first is None or has_workdir[-1]:
             continue
-        has_one[-1] = True
+        has_workdir[-1] = True
         path = expand_or_empty(first.path, {}, file.escape)
         if "$" not in first.path and not path.startswith("/"):
             yield make_warning(LintRule.WorkdirRelativePath, first.where, path)
@@ -323,15 +329,15 @@ def _check_stage(stage: DockerfileStage, excluded: Excluded | None) -> Iterator[
             case kinds.CopyInstruction() if excluded is not None and not step.from_stage:
                 yield from _check_ignored(step, excluded)
     for keyword, kind in _ONE_PER_STAGE.items():
-        several = [step for step in stage.instructions if isinstance(step, kind)]
-        for step in several[:-1]:
+        occurrences = [step for step in stage.instructions if isinstance(step, kind)]
+        for step in occurrences[:-1]:
             yield make_warning(LintRule.MultipleInstructionsDisallowed, step.where, keyword)
 
 
 def _check_secrets(keyword: str, where: SourceRange, names: list[str]) -> Iterator[LintWarning]:
     """Warn of each ARG or ENV name that looks like a secret's."""
     for name in names:
-        if _SECRET.search(name) and not _HARMLESS.search(name):
+        if _SECRET_NAME.search(name) and not _NON_SECRET_NAME.search(name):
             yield make_warning(LintRule.SecretsUsedInArgOrEnv, where, keyword, name)
 
 
@@ -342,8 +348,8 @@ def _check_ignored(step: kinds.CopyInstruction, excluded: Excluded) -> Iterator[
         path = posixpath.normpath(source).strip("/")
         if source in inline or "://" in source or "$" in path:
             continue
-        if excluded(_ANYTHING if path == "." or not path else path):
-            verb = step.keyword.capitalize()
+        if excluded(_ARBITRARY_PATH if path == "." or not path else path):
+            keyword = step.keyword.capitalize()
             yield make_warning(
-                LintRule.CopyIgnoredFile, step.where, verb, posixpath.normpath(source)
+                LintRule.CopyIgnoredFile, step.where, keyword, posixpath.normpath(source)
             )

@@ -22,9 +22,9 @@ from msgspec import Struct
 from sampan.builder.dockerfile.lexer import Heredoc, LogicalLine, split_words, take_flags
 from sampan.builder.dockerfile.source import DockerfileSyntax, SourceRange
 
-_UNREADABLE = re.compile("[\ud800-\udfff]")  # invalid UTF-8 is decoded to surrogates
-_COPIES = re.compile(r"(?i)(?:COPY|ADD)\s")
-_RUNS = re.compile(r"(?i)(?:ONBUILD|RUN|SHELL)\s")
+_SURROGATE = re.compile("[\ud800-\udfff]")  # invalid UTF-8 is decoded to surrogates
+_COPY_OR_ADD = re.compile(r"(?i)(?:COPY|ADD)\s")
+_COMMAND_INSTRUCTION = re.compile(r"(?i)(?:ONBUILD|RUN|SHELL)\s")
 
 
 class ParsedLine(Struct, frozen=True):
@@ -48,11 +48,11 @@ class ParsedLine(Struct, frozen=True):
 def parse_line(line: LogicalLine, escape: str) -> ParsedLine:
     """Split an instruction into keyword, flags and arguments. Raises DockerfileSyntax."""
     text = _repair_unicode(line)
-    pieces = text.split(maxsplit=1)
-    keyword = pieces[0].upper()
-    flags, rest = take_flags(pieces[1] if len(pieces) > 1 else "", escape)
+    parts = text.split(maxsplit=1)
+    keyword = parts[0].upper()
+    flags, rest = take_flags(parts[1] if len(parts) > 1 else "", escape)
     rest = rest.strip()
-    words, is_json = _SHAPES.get(keyword, _keep_whole)(
+    words, is_json = _SPLITTERS.get(keyword, _keep_whole)(
         _Arguments(keyword, rest, escape, line.where)
     )
     return ParsedLine(
@@ -74,17 +74,15 @@ def _repair_unicode(line: LogicalLine) -> str:
     Raises DockerfileSyntax for such bytes in a command or a path. Here-documents of COPY are not
     checked.
     """
-    names_files = _COPIES.match(line.text) is not None
-    told = (
-        line.text
-        if names_files
-        else "".join((line.text, *(heredoc.body for heredoc in line.heredocs)))
+    is_copy = _COPY_OR_ADD.match(line.text) is not None
+    checked_text = (
+        line.text if is_copy else "".join((line.text, *(heredoc.body for heredoc in line.heredocs)))
     )
-    if told.isascii() or not _UNREADABLE.search(told):
+    if checked_text.isascii() or not _SURROGATE.search(checked_text):
         return line.text
-    if names_files or _RUNS.match(line.text):
+    if is_copy or _COMMAND_INSTRUCTION.match(line.text):
         raise DockerfileSyntax("invalid UTF-8", line.where)
-    return _UNREADABLE.sub("\ufffd", line.text)
+    return _SURROGATE.sub("\ufffd", line.text)
 
 
 class _Arguments(Struct, frozen=True):
@@ -94,7 +92,7 @@ class _Arguments(Struct, frozen=True):
     where: SourceRange
 
 
-Shaped = tuple[list[str], bool]
+SplitArguments = tuple[list[str], bool]
 
 
 def _find_json_list(arguments: _Arguments) -> list[str] | None:
@@ -112,36 +110,36 @@ def _find_json_list(arguments: _Arguments) -> list[str] | None:
     return value
 
 
-def _keep_whole(arguments: _Arguments) -> Shaped:
+def _keep_whole(arguments: _Arguments) -> SplitArguments:
     """Return an instruction's argument text as a single word, marked as not JSON."""
     return ([arguments.rest] if arguments.rest else []), False
 
 
-def _split_at_blanks(arguments: _Arguments) -> Shaped:
+def _split_at_blanks(arguments: _Arguments) -> SplitArguments:
     return arguments.rest.split(), False
 
 
-def _split_json_or_words(arguments: _Arguments) -> Shaped:
+def _split_json_or_words(arguments: _Arguments) -> SplitArguments:
     value = _find_json_list(arguments)
     return (arguments.rest.split(), False) if value is None else (value, True)
 
 
-def _split_command(arguments: _Arguments) -> Shaped:
+def _split_command(arguments: _Arguments) -> SplitArguments:
     """Split a command in JSON form into words; keep shell form as a single word."""
     value = _find_json_list(arguments)
     return _keep_whole(arguments) if value is None else (value, True)
 
 
-def _split_pairs(arguments: _Arguments) -> Shaped:
+def _split_pairs(arguments: _Arguments) -> SplitArguments:
     """Return alternating names and values, with their quotes as written."""
     words = split_words(arguments.rest, arguments.escape)
     if not words:
         return [], False
     if "=" not in words[0]:
-        pieces = arguments.rest.split(maxsplit=1)
-        if len(pieces) < 2:
+        parts = arguments.rest.split(maxsplit=1)
+        if len(parts) < 2:
             raise DockerfileSyntax(f"{arguments.keyword} must have two arguments", arguments.where)
-        return pieces, False
+        return parts, False
     pairs: list[str] = []
     for word in words:
         name, equals, value = word.partition("=")
@@ -154,22 +152,22 @@ def _split_pairs(arguments: _Arguments) -> Shaped:
     return pairs, False
 
 
-def _split_names(arguments: _Arguments) -> Shaped:
+def _split_names(arguments: _Arguments) -> SplitArguments:
     """Split the arguments into words, respecting quotes and escapes."""
     return split_words(arguments.rest, arguments.escape), False
 
 
-def _split_health(arguments: _Arguments) -> Shaped:
+def _split_healthcheck(arguments: _Arguments) -> SplitArguments:
     """Split HEALTHCHECK's arguments into the type (CMD or NONE) and the command."""
-    pieces = arguments.rest.split(maxsplit=1)
-    if len(pieces) < 2:
-        return pieces, False
-    inner = _Arguments(arguments.keyword, pieces[1], arguments.escape, arguments.where)
+    parts = arguments.rest.split(maxsplit=1)
+    if len(parts) < 2:
+        return parts, False
+    inner = _Arguments(arguments.keyword, parts[1], arguments.escape, arguments.where)
     words, is_json = _split_command(inner)
-    return [pieces[0], *words], is_json
+    return [parts[0], *words], is_json
 
 
-_SHAPES: dict[str, Callable[[_Arguments], Shaped]] = {
+_SPLITTERS: dict[str, Callable[[_Arguments], SplitArguments]] = {
     "ADD": _split_json_or_words,
     "ARG": _split_names,
     "CMD": _split_command,
@@ -178,7 +176,7 @@ _SHAPES: dict[str, Callable[[_Arguments], Shaped]] = {
     "ENV": _split_pairs,
     "EXPOSE": _split_at_blanks,
     "FROM": _split_at_blanks,
-    "HEALTHCHECK": _split_health,
+    "HEALTHCHECK": _split_healthcheck,
     "LABEL": _split_pairs,
     "RUN": _split_command,
     "SHELL": _split_command,

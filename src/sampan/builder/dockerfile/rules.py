@@ -135,9 +135,9 @@ class LintRule(Enum):
 
 CHECK_ARGUMENT = "BUILDKIT_DOCKERFILE_CHECK"
 _ALL = "all"
-_ABOVE = re.compile(r"(?i)check\s*=\s*(\S+)")
-_TRUE = frozenset({"1", "t", "true"})
-_FALSE = frozenset({"0", "f", "false"})
+_CHECK_COMMENT = re.compile(r"(?i)check\s*=\s*(\S+)")
+_TRUE_VALUES = frozenset({"1", "t", "true"})
+_FALSE_VALUES = frozenset({"0", "f", "false"})
 
 
 class BadCheck(InvalidArgument):
@@ -145,34 +145,34 @@ class BadCheck(InvalidArgument):
         super().__init__(f"invalid check option {text!r}")
 
 
-class RuleChoice(Struct, frozen=True):
+class RuleSelection(Struct, frozen=True):
     skipped: frozenset[str] = frozenset()
     experimental: frozenset[str] = frozenset()
     is_error: bool = False
 
-    def wants(self, rule: LintRule) -> bool:
+    def is_enabled(self, rule: LintRule) -> bool:
         """Return whether the rule is to be reported."""
         if rule.experimental:
             return bool(self.experimental & {_ALL, rule.name})
         return not self.skipped & {_ALL, rule.name}
 
-    def beside(self, comment: str) -> "RuleChoice":
+    def merge_comment(self, comment: str) -> "RuleSelection":
         """Return these rule settings extended by a valid `check=` line in `comment`."""
         for line in comment.splitlines():
-            if match := _ABOVE.match(line):
+            if match := _CHECK_COMMENT.match(line):
                 try:
-                    own = parse_checks(match[1])
+                    inline = parse_checks(match[1])
                 except BadCheck:
                     break
-                return RuleChoice(
-                    self.skipped | own.skipped,
-                    self.experimental | own.experimental,
+                return RuleSelection(
+                    self.skipped | inline.skipped,
+                    self.experimental | inline.experimental,
                     self.is_error,
                 )
         return self
 
 
-def parse_checks(text: str) -> RuleChoice:
+def parse_checks(text: str) -> RuleSelection:
     """Parse the value of a `check` directive. Raises BadCheck."""
     names: dict[str, frozenset[str]] = {"skip": frozenset(), "experimental": frozenset()}
     is_error = False
@@ -181,8 +181,8 @@ def parse_checks(text: str) -> RuleChoice:
         name = name.strip().lower()
         if equals and name in names:
             names[name] = frozenset(word.strip() for word in value.split(",") if word.strip())
-        elif equals and name == "error" and value.strip().lower() in _TRUE | _FALSE:
-            is_error = value.strip().lower() in _TRUE
+        elif equals and name == "error" and value.strip().lower() in _TRUE_VALUES | _FALSE_VALUES:
+            is_error = value.strip().lower() in _TRUE_VALUES
         else:
             raise BadCheck(option)
-    return RuleChoice(names["skip"], names["experimental"], is_error)
+    return RuleSelection(names["skip"], names["experimental"], is_error)

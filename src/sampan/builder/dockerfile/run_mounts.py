@@ -87,8 +87,8 @@ _KEYS = frozenset(
         *("required", "size", "mode", "uid", "gid", "env"),
     }
 )
-_SWITCHES = frozenset({"readonly", "readwrite", "required"})
-_LENT = (MountKind.SECRET, MountKind.SSH)
+_BOOLEAN_KEYS = frozenset({"readonly", "readwrite", "required"})
+_CLIENT_PROVIDED_KINDS = (MountKind.SECRET, MountKind.SSH)
 
 
 def read_mount(text: str) -> MountFields:
@@ -102,10 +102,10 @@ def read_mount(text: str) -> MountFields:
     source = ""
     kind = MountKind.BIND.value
     for field in fields:
-        name, equals, value = _split(field)
+        name, equals, value = _split_field(field)
         if name not in _KEYS:
             raise BadMount(f"unexpected key '{name}' in '{field}'")
-        if not equals and name not in _SWITCHES:
+        if not equals and name not in _BOOLEAN_KEYS:
             raise BadMount(f"invalid field '{field}' must be a key=value pair")
         if name == "from":
             if re.search(r"\$.", value):
@@ -125,15 +125,15 @@ def resolve_mount(raw: MountFields, expand: Expand) -> RunMount:
     values: dict[str, tuple[str, str, str]] = {}
     readonly: bool | None = None
     for field in raw.fields:
-        name, equals, value = _split(field)
+        name, equals, value = _split_field(field)
         value = value if name == "from" else expand(value)
         key = field.partition("=")[0].lower()
         if name in {"readonly", "readwrite"}:
-            given = _parse_bool(key, value) if equals else True
-            readonly = given if name == "readonly" else not given
+            is_set = _parse_bool(key, value) if equals else True
+            readonly = is_set if name == "readonly" else not is_set
         else:
             values[name] = (key, value, equals)
-    return _complete(_make_mount(values), set(values), readonly)
+    return _finalize_mount(_make_mount(values), set(values), readonly)
 
 
 def _make_mount(values: dict[str, tuple[str, str, str]]) -> RunMount:
@@ -149,7 +149,7 @@ def _make_mount(values: dict[str, tuple[str, str, str]]) -> RunMount:
     required = False
     if "required" in values:
         key, value, equals = values["required"]
-        _require_kind(key, kind, _LENT)
+        _require_kind(key, kind, _CLIENT_PROVIDED_KINDS)
         required = _parse_bool(key, value) if equals else True
     if "size" in values:
         _require_kind("size", kind, (MountKind.TMPFS,))
@@ -169,17 +169,17 @@ def _make_mount(values: dict[str, tuple[str, str, str]]) -> RunMount:
     )
 
 
-def _complete(mount: RunMount, given: set[str], readonly: bool | None) -> RunMount:
+def _finalize_mount(mount: RunMount, present_keys: set[str], readonly: bool | None) -> RunMount:
     """Check the fields against each other, and apply the defaults. Raises BadMount."""
     if mount.kind in {MountKind.BIND, MountKind.TMPFS}:
         for name in ("mode", "uid", "gid"):
-            if name in given:
+            if name in present_keys:
                 raise BadMount(f'{name} not allowed for "{mount.kind}" type mounts')
     if readonly is None:
         readonly = mount.kind not in {MountKind.CACHE, MountKind.TMPFS}
     mount = replace(mount, readonly=readonly)
     if mount.kind is MountKind.SECRET:
-        return _complete_secret(mount)
+        return _finalize_secret(mount)
     if mount.kind is MountKind.SSH:
         return replace(mount, id=mount.id or "default")
     if not mount.target:
@@ -189,7 +189,7 @@ def _complete(mount: RunMount, given: set[str], readonly: bool | None) -> RunMou
     return mount
 
 
-def _complete_secret(mount: RunMount) -> RunMount:
+def _finalize_secret(mount: RunMount) -> RunMount:
     """Fill in a secret's id, from `source` or the target's name, and its default target."""
     if mount.source_name:
         raise BadMount("secret mount should not have a from")
@@ -204,7 +204,7 @@ def _complete_secret(mount: RunMount) -> RunMount:
     return replace(mount, id=name, source="", target=target)
 
 
-def _split(field: str) -> tuple[str, str, str]:
+def _split_field(field: str) -> tuple[str, str, str]:
     """Split `key=value` into the canonical key, the equals sign if any, and the value."""
     name, equals, value = field.partition("=")
     name = name.lower()

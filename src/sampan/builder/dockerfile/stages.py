@@ -41,7 +41,7 @@ class Dockerfile(Struct, frozen=True, eq=False):
     directives: Mapping[str, str] = field(default_factory=dict)
     named: Mapping[str, Sequence[int]] = field(default_factory=dict)
 
-    def up_to(self, target: str) -> int:
+    def resolve_target(self, target: str) -> int:
         """Return the index of the stage `target`, or of the last one for "".
 
         Raises TargetNotFound.
@@ -58,19 +58,21 @@ class Dockerfile(Struct, frozen=True, eq=False):
     def find_earlier(self, name: str, before: int) -> DockerfileStage | None:
         """Return the nearest stage of that name before the index `before`, or None."""
         indexes = self.named.get(name.lower(), ())
-        place = bisect_left(indexes, before)
-        return self.stages[indexes[place - 1]] if place else None
+        position = bisect_left(indexes, before)
+        return self.stages[indexes[position - 1]] if position else None
 
-    def needed(self, target: int, bases: Sequence[str]) -> tuple[DockerfileStage, ...]:
+    def list_required_stages(
+        self, target: int, bases: Sequence[str]
+    ) -> tuple[DockerfileStage, ...]:
         """Return the stages that `target` depends on, in order, followed by `target`.
 
         `bases` are the expanded base names of all stages.
         """
-        wanted = {target}
+        required = {target}
         for index in range(target, -1, -1):
-            if index in wanted:
-                wanted |= self._list_inputs(self.stages[index], bases[index])
-        return tuple(stage for stage in self.stages if stage.index in wanted)
+            if index in required:
+                required |= self._list_inputs(self.stages[index], bases[index])
+        return tuple(stage for stage in self.stages if stage.index in required)
 
     def find_source(self, name: str, before: int) -> DockerfileStage | None:
         """Return the stage that `--from=name` means, by name or number; None for an image."""
@@ -115,14 +117,14 @@ def parse_dockerfile(text: str) -> Dockerfile:
     if not lexed.lines:
         raise DockerfileSyntax("file with no instructions")
     global_args: list[kinds.Arg] = []
-    heads: list[kinds.From] = []
+    froms: list[kinds.From] = []
     bodies: list[list[kinds.Instruction]] = []
     # Report all syntax errors before invalid instructions, as the reference parser does.
     nodes = [parse_line(line, lexed.escape) for line in lexed.lines]
     for node in nodes:
         instruction = decode(node)
         if isinstance(instruction, kinds.From):
-            heads.append(instruction)
+            froms.append(instruction)
             bodies.append([])
         elif bodies:
             bodies[-1].append(instruction)
@@ -130,18 +132,24 @@ def parse_dockerfile(text: str) -> Dockerfile:
             global_args.append(instruction)
         else:
             raise NoStage
-    if not heads:
+    if not froms:
         raise NoStage
     stages = tuple(
-        DockerfileStage(index, head, tuple(body))
-        for index, (head, body) in enumerate(zip(heads, bodies, strict=True))
+        DockerfileStage(index, base, tuple(body))
+        for index, (base, body) in enumerate(zip(froms, bodies, strict=True))
     )
-    named: dict[str, list[int]] = {}
+    indexes_by_name: dict[str, list[int]] = {}
     for stage in stages:
         if stage.name:
-            named.setdefault(stage.name, []).append(stage.index)
+            indexes_by_name.setdefault(stage.name, []).append(stage.index)
     return Dockerfile(
-        tuple(global_args), stages, lexed.escape, tuple(nodes), lexed.gaps, lexed.directives, named
+        tuple(global_args),
+        stages,
+        lexed.escape,
+        tuple(nodes),
+        lexed.gaps,
+        lexed.directives,
+        indexes_by_name,
     )
 
 
@@ -183,7 +191,7 @@ CHANGE_KEYWORDS = frozenset(  # moby builder/dockerfile validCommitCommands
 )
 
 
-_COUNTED = (kinds.RunInstruction, kinds.CopyInstruction, kinds.Workdir)
+_NUMBERED_INSTRUCTIONS = (kinds.RunInstruction, kinds.CopyInstruction, kinds.Workdir)
 
 
 class StepNumbers:
@@ -193,16 +201,18 @@ class StepNumbers:
     """
 
     def __init__(self, file: Dockerfile, bases: Sequence[str]) -> None:
-        self._places: dict[int, str] = {}  # by id(), since instructions may be equal
+        self._prefixes: dict[int, str] = {}  # by id(), since instructions may be equal
         for stage in file.stages:
             base = bases[stage.index]
             has_source = base != "scratch" and file.find_earlier(base, stage.index) is None
             counted: list[kinds.Instruction] = [stage.base] if has_source else []
-            counted += [step for step in stage.instructions if isinstance(step, _COUNTED)]
+            counted += [
+                step for step in stage.instructions if isinstance(step, _NUMBERED_INSTRUCTIONS)
+            ]
             name = f"{stage.name or f'stage-{stage.index}'} " if len(file.stages) > 1 else ""
             for number, step in enumerate(counted, 1):
-                self._places[id(step)] = f"[{name}{number}/{len(counted)}]"
+                self._prefixes[id(step)] = f"[{name}{number}/{len(counted)}]"
 
-    def of(self, step: kinds.Instruction) -> str:
+    def get_prefix(self, step: kinds.Instruction) -> str:
         """Return an instruction's progress prefix, or "" if the instruction is not counted."""
-        return self._places.get(id(step), "")
+        return self._prefixes.get(id(step), "")

@@ -11,7 +11,7 @@ from contextlib import suppress
 from msgspec import Struct, field
 
 from sampan.builder.dockerfile import instructions as kinds
-from sampan.builder.dockerfile.expand import WatchedVariables, expand, expand_body
+from sampan.builder.dockerfile.expand import WatchedVariables, expand, expand_heredoc
 from sampan.builder.dockerfile.rules import LintRule
 from sampan.builder.dockerfile.source import SourceRange
 from sampan.builder.dockerfile.stages import Dockerfile, DockerfileStage
@@ -19,13 +19,13 @@ from sampan.errors import InvalidArgument
 
 # Returns a base image's environment by its unexpanded name, or None if unknown.
 EnvironmentOf = Callable[[str], Mapping[str, str] | None]
-Found = tuple[LintRule, SourceRange, tuple[str, ...]]
-Arguments = Mapping[str, str | None]
+Violation = tuple[LintRule, SourceRange, tuple[str, ...]]
+ArgumentValues = Mapping[str, str | None]
 
 
-class _Arguments(Struct, frozen=True):
-    given: Arguments
-    defaults: Arguments
+class _ArgumentSources(Struct, frozen=True):
+    given: ArgumentValues
+    defaults: ArgumentValues
 
 
 class _Scope(Struct):
@@ -36,43 +36,52 @@ class _Scope(Struct):
     has_workdir: bool = False
 
 
-def find_by_values(
-    file: Dockerfile, environment_of: EnvironmentOf, given: Arguments, defaults: Arguments
-) -> Iterator[Found]:
+def check_variables(
+    file: Dockerfile,
+    environment_of: EnvironmentOf,
+    build_args: ArgumentValues,
+    defaults: ArgumentValues,
+) -> Iterator[Violation]:
     """Yield the rule, source range and message arguments of each violation.
 
-    `given` are the client's build arguments, `defaults` the values of the global ARGs.
+    `build_args` are the client's build arguments, `defaults` the values of the global ARGs.
     """
-    after: list[_Scope | None] = []
+    stage_scopes: list[_Scope | None] = []
     for stage in file.stages:
-        below = file.find_earlier(stage.base.base, stage.index)
+        base_stage = file.find_earlier(stage.base.base, stage.index)
         scope: _Scope | None = None
-        if below is None:
+        if base_stage is None:
             name = stage.base.base
             environment = {} if name == "scratch" else environment_of(name)
             if environment is not None:
                 scope = _Scope({"PATH": "", **environment})
-        elif known := after[below.index]:
-            scope = _Scope(dict(known.values), set(known.declared), known.has_workdir)
+        elif base_scope := stage_scopes[base_stage.index]:
+            scope = _Scope(
+                dict(base_scope.values), set(base_scope.declared), base_scope.has_workdir
+            )
         if scope is not None:
-            yield from _check_stage(stage, scope, _Arguments(given, defaults), file.escape)
-        after.append(scope)
+            yield from _check_stage(
+                stage, scope, _ArgumentSources(build_args, defaults), file.escape
+            )
+        stage_scopes.append(scope)
 
 
 def _check_stage(
-    stage: DockerfileStage, scope: _Scope, arguments: _Arguments, escape: str
-) -> Iterator[Found]:
+    stage: DockerfileStage, scope: _Scope, arguments: _ArgumentSources, escape: str
+) -> Iterator[Violation]:
     """Yield the violations of one stage, and add its variables to `scope`."""
     for step in stage.instructions:
         missed: dict[str, str] = {}
         try:
-            _read(step, scope, WatchedVariables(scope.values, missed, scope.declared), escape)
+            _expand_instruction(
+                step, scope, WatchedVariables(scope.values, missed, scope.declared), escape
+            )
         except InvalidArgument:
             continue  # the build reports this error
         if isinstance(step, kinds.Arg):
-            _declare(step, scope, arguments, missed, escape)
-        for name, near in sorted(missed.items()):
-            yield LintRule.UndefinedVar, step.where, (name, near)
+            _declare_args(step, scope, arguments, missed, escape)
+        for name, suggestion in sorted(missed.items()):
+            yield LintRule.UndefinedVar, step.where, (name, suggestion)
         if isinstance(step, kinds.Env):
             pairs = ([expand(word, scope.values, escape) for word in pair] for pair in step.pairs)
             scope.values.update([(name, value) for name, value in pairs])
@@ -83,18 +92,20 @@ def _check_stage(
             scope.has_workdir = True
 
 
-def _read(step: kinds.Instruction, scope: _Scope, variables: WatchedVariables, escape: str) -> None:
+def _expand_instruction(
+    step: kinds.Instruction, scope: _Scope, variables: WatchedVariables, escape: str
+) -> None:
     """Expand an instruction's words and heredocs, so `variables` records missing names."""
     for word in _list_words(step):
         expand(word, variables, escape)
-    for body in _list_bodies(step):
-        expand_body(body, variables, escape)
+    for body in _list_heredoc_bodies(step):
+        expand_heredoc(body, variables, escape)
 
 
-def _declare(
+def _declare_args(
     step: kinds.Arg,
     scope: _Scope,
-    arguments: _Arguments,
+    arguments: _ArgumentSources,
     missed: dict[str, str],
     escape: str,
 ) -> None:
@@ -135,7 +146,7 @@ def _list_words(step: kinds.Instruction) -> Iterator[str]:
             yield step.signal
 
 
-def _list_bodies(step: kinds.Instruction) -> Iterator[str]:
+def _list_heredoc_bodies(step: kinds.Instruction) -> Iterator[str]:
     """Yield the bodies of a COPY's or ADD's heredocs in which variables are expanded."""
     if isinstance(step, kinds.CopyInstruction):
         yield from (heredoc.body for heredoc in step.heredocs if heredoc.expand)

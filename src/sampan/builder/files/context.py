@@ -28,9 +28,9 @@ from sampan.store.trees.decompress import open_decompressed
 from sampan.store.trees.members import BadEntry, clean_parts, strict_parts
 
 _BUFFER_BYTES = 1 << 20
-_TEXT_LIMIT = 8 << 20  # a Dockerfile or .dockerignore longer than this is a mistake
+_MAX_TEXT_BYTES = 8 << 20  # a Dockerfile or .dockerignore longer than this is a mistake
 _MAX_DEPTH = 255
-_ROOT = TarEntry(name="", kind=TarKind.DIRECTORY, mode=0o755)
+_ROOT_ENTRY = TarEntry(name="", kind=TarKind.DIRECTORY, mode=0o755)
 
 
 class ContextFileMissing(InvalidArgument):
@@ -69,14 +69,14 @@ class ContextTree:
         *,
         owned: bool = True,
     ) -> None:
-        self.known: dict[Hashable, Any] = {}  # the value type depends on the key
-        self._spool = spool
-        self._owned = owned
+        self.memo: dict[Hashable, Any] = {}  # the value type depends on the key
+        self._spool_fd = spool
+        self._owns_spool = owned
         self._blobs = blobs
-        self._entries = {"": _ROOT}
+        self._entries = {"": _ROOT_ENTRY}
         self._names: dict[str, list[str]] = {"": []}
         for path, entry in entries.items():
-            self._place(path, entry)
+            self._add_entry(path, entry)
         for names in self._names.values():
             names.sort()
 
@@ -84,8 +84,8 @@ class ContextTree:
         return self
 
     def __exit__(self, *_: object) -> None:
-        if self._owned:
-            os.close(self._spool)
+        if self._owns_spool:
+            os.close(self._spool_fd)
 
     def find(self, path: str) -> TarEntry | None:
         return self._entries.get(path)
@@ -99,12 +99,12 @@ class ContextTree:
 
     def data(self, entry: TarEntry) -> Iterator[bytes]:
         """Yield a file's content in chunks."""
-        at = self._blobs[entry.name].offset
-        end = at + entry.size_bytes
-        while at < end:
-            piece = os.pread(self._spool, min(end - at, CHUNK), at)
-            yield piece
-            at += len(piece)
+        offset = self._blobs[entry.name].offset
+        end = offset + entry.size_bytes
+        while offset < end:
+            chunk = os.pread(self._spool_fd, min(end - offset, CHUNK), offset)
+            yield chunk
+            offset += len(chunk)
 
     def inode(self, entry: TarEntry) -> int | None:
         """Return the spool offset, which hard links share; None for an empty file."""
@@ -112,8 +112,10 @@ class ContextTree:
 
     def without(self, excluded: Callable[[str], bool]) -> "ContextTree":
         """Return a view without the excluded paths; parents of retained paths remain."""
-        kept = {path: entry for path, entry in self._entries.items() if path and not excluded(path)}
-        return ContextTree(self._spool, kept, self._blobs)
+        retained = {
+            path: entry for path, entry in self._entries.items() if path and not excluded(path)
+        }
+        return ContextTree(self._spool_fd, retained, self._blobs)
 
     def read_text(self, path: str) -> str:
         """Return a text file of the context, by a name that the client gave.
@@ -121,15 +123,15 @@ class ContextTree:
         Raises ContextPathForbidden, ContextFileMissing, NotAFile.
         """
         try:
-            wanted = "/".join(strict_parts(path))
+            relative_path = "/".join(strict_parts(path))
         except InvalidArgument:
             raise ContextPathForbidden(path) from None
-        resolved = resolve(self, wanted)
+        resolved = resolve(self, relative_path)
         if resolved is None:
             raise ContextFileMissing(path)
         if resolved.entry.kind is not TarKind.REGULAR:
             raise NotAFile(path)
-        if resolved.entry.size_bytes > _TEXT_LIMIT:
+        if resolved.entry.size_bytes > _MAX_TEXT_BYTES:
             raise InvalidArgument(f"{path} is too large")
         return b"".join(self.data(resolved.entry)).decode("utf-8", "surrogateescape")
 
@@ -140,21 +142,21 @@ class ContextTree:
         except (ContextFileMissing, ContextPathForbidden, NotAFile):
             return None
 
-    def _place(self, path: str, entry: TarEntry) -> None:
+    def _add_entry(self, path: str, entry: TarEntry) -> None:
         """Add an entry, and the directories above it that are missing."""
         if path in self._entries:
             self._entries[path] = entry
             return
-        folder, _, name = path.rpartition("/")
-        above = self._entries.get(folder)
-        if above is not None and above.kind is not TarKind.DIRECTORY:
+        directory, _, name = path.rpartition("/")
+        parent = self._entries.get(directory)
+        if parent is not None and parent.kind is not TarKind.DIRECTORY:
             raise BadEntry("open", path, "not a directory")
-        if folder not in self._names:
+        if directory not in self._names:
             now_ns = time.time_ns()
-            implied = TarEntry(name=folder, kind=TarKind.DIRECTORY, mode=0o755, mtime_ns=now_ns)
-            self._place(folder, implied)
+            implied = TarEntry(name=directory, kind=TarKind.DIRECTORY, mode=0o755, mtime_ns=now_ns)
+            self._add_entry(directory, implied)
         self._entries[path] = entry
-        self._names[folder].append(name)
+        self._names[directory].append(name)
         if entry.kind is TarKind.DIRECTORY:
             self._names.setdefault(path, [])
 
@@ -162,18 +164,18 @@ class ContextTree:
 def read_context(source: Readable, scratch: Path) -> ContextTree:
     """Read a tar, plain or compressed. Raises InvalidArgument or DataLoss for a bad archive."""
     reader = TarReader(open_decompressed(source)[1])
-    with _Spooling(scratch) as spool:
-        entries, blobs = _index(reader, spool, scratch)
+    with _SpoolWriter(scratch) as spool:
+        entries, blobs = _index_archive(reader, spool, scratch)
         reader.drain()
         return spool.make_tree(entries, blobs)
 
 
-def read_directory(folder: Path, scratch: Path) -> ContextTree:
+def read_directory(directory: Path, scratch: Path) -> ContextTree:
     """Copy a directory into a new context; the directory may be removed afterwards."""
-    files = DirectoryTree(folder)
+    files = DirectoryTree(directory)
     entries = {}
     blobs = {}
-    with _Spooling(scratch) as spool:
+    with _SpoolWriter(scratch) as spool:
         for entry in walk(files, ""):
             if entry.kind is TarKind.REGULAR:
                 blobs[entry.name] = spool.add(files.data(entry))
@@ -184,17 +186,17 @@ def read_directory(folder: Path, scratch: Path) -> ContextTree:
 def make_single_file(text: bytes, name: str, scratch: Path) -> ContextTree:
     """Return a context that holds one file."""
     entry = TarEntry(name=name, size_bytes=len(text))
-    with _Spooling(scratch) as spool:
+    with _SpoolWriter(scratch) as spool:
         return spool.make_tree({name: entry}, {name: spool.add([text])})
 
 
 def read_ignore_rules(context: ContextTree, dockerfile: str) -> IgnoreRules:
     """Return the rules of `<Dockerfile>.dockerignore`, or else of `.dockerignore`."""
-    own = context.find_text(f"{dockerfile}.dockerignore")
-    return IgnoreRules(context.find_text(".dockerignore") or "" if own is None else own)
+    specific = context.find_text(f"{dockerfile}.dockerignore")
+    return IgnoreRules(context.find_text(".dockerignore") or "" if specific is None else specific)
 
 
-class _Spooling:
+class _SpoolWriter:
     """Appends contents through a buffer, so that small files don't cost a write each."""
 
     def __init__(self, scratch: Path) -> None:
@@ -205,18 +207,18 @@ class _Spooling:
     def __enter__(self) -> Self:
         return self
 
-    def __exit__(self, failure: object, *_: object) -> None:
-        if failure is not None:
+    def __exit__(self, exc_type: object, *_: object) -> None:
+        if exc_type is not None:
             os.close(self._descriptor)
 
-    def add(self, pieces: Iterable[bytes | memoryview]) -> SpooledFile:
+    def add(self, chunks: Iterable[bytes | memoryview]) -> SpooledFile:
         """Append one file's content, and return its offset and SHA-256."""
         offset = self.size_bytes
         digest = hashlib.sha256()
-        for piece in pieces:
-            digest.update(piece)
-            self._buffer += piece
-            self.size_bytes += len(piece)
+        for chunk in chunks:
+            digest.update(chunk)
+            self._buffer += chunk
+            self.size_bytes += len(chunk)
             if len(self._buffer) >= _BUFFER_BYTES:
                 write_all(self._descriptor, self._buffer)
                 self._buffer = bytearray()
@@ -228,8 +230,8 @@ class _Spooling:
         return ContextTree(self._descriptor, entries, blobs)
 
 
-def _index(
-    reader: TarReader, spool: _Spooling, scratch: Path
+def _index_archive(
+    reader: TarReader, spool: _SpoolWriter, scratch: Path
 ) -> tuple[dict[str, TarEntry], dict[str, SpooledFile]]:
     """Spool the files of a tar; return its entries and their spool locations, by path."""
     entries: dict[str, TarEntry] = {}
@@ -254,13 +256,15 @@ def _index(
     return entries, blobs
 
 
-def _spool_file(reader: TarReader, entry: TarEntry, spool: _Spooling, scratch: Path) -> SpooledFile:
+def _spool_file(
+    reader: TarReader, entry: TarEntry, spool: _SpoolWriter, scratch: Path
+) -> SpooledFile:
     """Append a tar member's content to the spool; return its offset and SHA-256."""
     if entry.sparse is None:
         return spool.add(iter(reader.read, b""))
     # A sparse file is expanded into a temporary file first, because its holes have no data in the
     # tar.
-    with tempfile.TemporaryFile(dir=scratch) as whole:
-        reader.copy_to(whole.fileno())
-        whole.seek(0)
-        return spool.add(iter(lambda: whole.read(CHUNK), b""))
+    with tempfile.TemporaryFile(dir=scratch) as expanded:
+        reader.copy_to(expanded.fileno())
+        expanded.seek(0)
+        return spool.add(iter(lambda: expanded.read(CHUNK), b""))

@@ -24,9 +24,9 @@ class DirectoryTree:
         self._root = os.fspath(root)
 
     def find(self, path: str) -> TarEntry | None:
-        full = f"{self._root}/{path}"
+        full_path = f"{self._root}/{path}"
         try:
-            file_stat = os.lstat(full)
+            file_stat = os.lstat(full_path)
         except (FileNotFoundError, NotADirectoryError):
             return None
         kind = find_kind(file_stat)
@@ -36,8 +36,8 @@ class DirectoryTree:
             path,
             file_stat,
             kind,
-            link=os.readlink(full) if kind is TarKind.SYMLINK else "",  # noqa: PTH115 - hot
-            xattrs=_read_xattrs(full) if kind in {TarKind.REGULAR, TarKind.DIRECTORY} else {},
+            link=os.readlink(full_path) if kind is TarKind.SYMLINK else "",  # noqa: PTH115 - hot
+            xattrs=_read_xattrs(full_path) if kind in {TarKind.REGULAR, TarKind.DIRECTORY} else {},
         )
 
     def names(self, path: str) -> list[str]:
@@ -46,8 +46,8 @@ class DirectoryTree:
 
     def digest(self, entry: TarEntry) -> str:
         digest = hashlib.sha256()
-        for piece in self.data(entry):
-            digest.update(piece)
+        for chunk in self.data(entry):
+            digest.update(chunk)
         return digest.hexdigest()
 
     def data(self, entry: TarEntry) -> Iterator[bytes]:
@@ -55,8 +55,8 @@ class DirectoryTree:
         flags = os.O_RDONLY | os.O_NOFOLLOW | os.O_CLOEXEC
         descriptor = os.open(f"{self._root}/{entry.name}", flags)
         try:
-            while piece := os.read(descriptor, CHUNK):
-                yield piece
+            while chunk := os.read(descriptor, CHUNK):
+                yield chunk
         finally:
             os.close(descriptor)
 

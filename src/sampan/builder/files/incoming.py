@@ -25,8 +25,8 @@ from sampan.lib.atomicfile import write_all
 from sampan.lib.tar.reader import TarEntry, TarKind
 from sampan.store.trees.members import strict_parts
 
-_DEPTH_LIMIT = 255
-_GROWTH_LIMIT_BYTES = 64 << 20  # of a file that grows during the transfer
+_MAX_DEPTH = 255
+_MAX_GROWTH_BYTES = 64 << 20  # of a file that grows during the transfer
 
 
 class UnknownFile(InvalidArgument):
@@ -34,7 +34,7 @@ class UnknownFile(InvalidArgument):
         super().__init__(f"content of file {index} was not asked for")
 
 
-class _Incoming(Struct):
+class _IncomingFile(Struct):
     """A file whose content is being received."""
 
     path: str
@@ -52,37 +52,37 @@ class IncomingContext:
     def __init__(self, scratch: Path, copy: ContextCopy | None = None) -> None:
         self._copy = copy
         if copy is None:
-            self._spool = os.open(scratch, os.O_RDWR | os.O_TMPFILE | os.O_CLOEXEC, 0o600)
+            self._spool_fd = os.open(scratch, os.O_RDWR | os.O_TMPFILE | os.O_CLOEXEC, 0o600)
         else:
-            self._spool = copy.descriptor
-        self._known = {} if copy is None else copy.files
-        self._end = 0
-        self.found: dict[bytes, CopiedFile | None] = {}  # None: must not be cached
+            self._spool_fd = copy.descriptor
+        self._cached = {} if copy is None else copy.files
+        self._spool_end = 0
+        self.received: dict[bytes, CopiedFile | None] = {}  # None: must not be cached
         self._entries: dict[str, TarEntry] = {}
         self._blobs: dict[str, SpooledFile] = {}
-        self._incoming: dict[int, _Incoming] = {}
+        self._incoming: dict[int, _IncomingFile] = {}
         self._count = 0
 
     def close(self) -> None:
         if self._copy is None:
-            os.close(self._spool)
+            os.close(self._spool_fd)
 
-    def recall(self, said: bytes) -> bool:
+    def reuse_cached(self, message: bytes) -> bool:
         """Reuse the cached file with this announced metadata; return whether it exists."""
-        known = self._known.get(said)
-        if known is None:
+        cached = self._cached.get(message)
+        if cached is None:
             return False
-        entry = known.entry
+        entry = cached.entry
         if entry.kind is TarKind.HARD_LINK and entry.link not in self._entries:
             return False
         self._count += 1
-        self.found[said] = known
+        self.received[message] = cached
         self._entries[entry.name] = entry
-        if known.blob is not None:
-            self._blobs[entry.name] = known.blob
+        if cached.blob is not None:
+            self._blobs[entry.name] = cached.blob
         return True
 
-    def announce(self, entry: TarEntry, said: bytes = b"") -> int | None:
+    def announce(self, entry: TarEntry, message: bytes = b"") -> int | None:
         """Add an entry; for a regular file return the index under which its content comes.
 
         Indexes count all entries from 0. Raises InvalidArgument for names that leave the context.
@@ -90,7 +90,7 @@ class IncomingContext:
         index = self._count
         self._count += 1
         parts = strict_parts(entry.name)
-        if len(parts) > _DEPTH_LIMIT:
+        if len(parts) > _MAX_DEPTH:
             raise InvalidArgument("the build context has too many levels of directories")
         path = "/".join(parts)
         if not path or entry.kind is TarKind.UNKNOWN:
@@ -102,45 +102,45 @@ class IncomingContext:
             entry = msgspec.structs.replace(entry, kind=TarKind.HARD_LINK, link=target)
         entry = self._entries[path] = msgspec.structs.replace(entry, name=path, uid=0, gid=0)
         if entry.kind is not TarKind.REGULAR:
-            self.found[said] = CopiedFile(entry)
+            self.received[message] = CopiedFile(entry)
             return None
-        self.found[said] = None
-        self._incoming[index] = _Incoming(
-            path, self._place(entry.size_bytes), entry.size_bytes, said
+        self.received[message] = None
+        self._incoming[index] = _IncomingFile(
+            path, self._reserve(entry.size_bytes), entry.size_bytes, message
         )
         return index
 
-    def data(self, index: int, chunk: bytes) -> int:
+    def write(self, index: int, chunk: bytes) -> int:
         """Append to a file's content, and return its size so far. Raises UnknownFile."""
         file = self._incoming.get(index)
         if file is None:
             raise UnknownFile(index)
-        fits = max(min(len(chunk), file.room - file.size_bytes), 0)
-        write_all(self._spool, chunk[:fits], file.offset + file.size_bytes)
-        file.excess += chunk[fits:]
-        if len(file.excess) > _GROWTH_LIMIT_BYTES:
+        fitting_bytes = max(min(len(chunk), file.room - file.size_bytes), 0)
+        write_all(self._spool_fd, chunk[:fitting_bytes], file.offset + file.size_bytes)
+        file.excess += chunk[fitting_bytes:]
+        if len(file.excess) > _MAX_GROWTH_BYTES:
             raise InvalidArgument(f"{file.path} changed while it was sent")
         file.digest.update(chunk)
         file.size_bytes += len(chunk)
         return file.size_bytes
 
-    def end(self, index: int) -> None:
+    def finish_file(self, index: int) -> None:
         """Finish a fully received file. Raises UnknownFile."""
         file = self._incoming.pop(index, None)
         if file is None:
             raise UnknownFile(index)
         if file.excess:
-            whole = os.pread(self._spool, file.room, file.offset) + file.excess
-            file.offset = self._place(len(whole))
-            write_all(self._spool, whole, file.offset)
+            content = os.pread(self._spool_fd, file.room, file.offset) + file.excess
+            file.offset = self._reserve(len(content))
+            write_all(self._spool_fd, content, file.offset)
         blob = self._blobs[file.path] = SpooledFile(file.offset, file.digest.hexdigest())
         entry = self._entries[file.path]
         if file.size_bytes == entry.size_bytes:
-            self.found[file.said] = CopiedFile(entry, blob)
+            self.received[file.said] = CopiedFile(entry, blob)
         else:
             self._entries[file.path] = msgspec.structs.replace(entry, size_bytes=file.size_bytes)
 
-    def tree(self) -> ContextTree:
+    def build_tree(self) -> ContextTree:
         """Resolve hard links and return the context. Call after all content has arrived."""
         for path, entry in self._entries.items():
             if entry.kind is TarKind.HARD_LINK:
@@ -148,11 +148,11 @@ class IncomingContext:
                 if target.kind is TarKind.REGULAR:
                     self._blobs[path] = self._blobs[entry.link]
                 self._entries[path] = msgspec.structs.replace(target, name=path)
-        return ContextTree(self._spool, self._entries, self._blobs, owned=self._copy is None)
+        return ContextTree(self._spool_fd, self._entries, self._blobs, owned=self._copy is None)
 
-    def _place(self, size_bytes: int) -> int:
+    def _reserve(self, size_bytes: int) -> int:
         """Reserve space in the spool, which may be shared between builds; return its offset."""
         if self._copy is not None:
-            return self._copy.place(size_bytes)
-        offset, self._end = self._end, self._end + size_bytes
+            return self._copy.reserve(size_bytes)
+        offset, self._spool_end = self._spool_end, self._spool_end + size_bytes
         return offset

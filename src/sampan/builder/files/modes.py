@@ -16,7 +16,7 @@ _CLAUSE = re.compile(r"([ugoa]*)((?:[-+=][rwxXstugo]*)+)")
 _ACTION = re.compile(r"([-+=])([rwxXstugo]*)")
 _SHIFTS = {"u": 6, "g": 3, "o": 0}
 _BITS = {"r": 4, "w": 2, "x": 1}
-_LIMIT = 0o7777
+_MAX_MODE = 0o7777
 
 
 class InvalidChmod(InvalidArgument):
@@ -31,7 +31,7 @@ def parse_mode(text: str) -> ModeChange:
     """
     if _OCTAL.fullmatch(text):
         fixed = int(text, 8)
-        if fixed > _LIMIT:
+        if fixed > _MAX_MODE:
             raise InvalidChmod(text)
         return lambda _mode, _is_directory: fixed
     clauses = [_CLAUSE.fullmatch(clause) for clause in text.split(",")]
@@ -46,32 +46,34 @@ def parse_mode(text: str) -> ModeChange:
 
     def change(mode: int, is_directory: bool) -> int:
         for who, operator, letters in actions:
-            mode = _apply(mode, who, operator, letters, is_directory=is_directory)
+            mode = _apply_clause(mode, who, operator, letters, is_directory=is_directory)
         return mode
 
     return change
 
 
-def _apply(mode: int, who: set[str], operator: str, letters: str, *, is_directory: bool) -> int:
+def _apply_clause(
+    mode: int, who: set[str], operator: str, letters: str, *, is_directory: bool
+) -> int:
     """Apply one symbolic chmod clause, such as `ug+rX`, and return the new mode."""
-    wanted = covered = 0
+    bits = mask = 0
     for user_class in who:
         shift = _SHIFTS[user_class]
-        wanted |= _parse_bits(mode, letters, is_directory=is_directory) << shift
-        covered |= 0o7 << shift
+        bits |= _parse_bits(mode, letters, is_directory=is_directory) << shift
+        mask |= 0o7 << shift
         special = {"u": 0o4000, "g": 0o2000}.get(user_class, 0)
-        covered |= special
+        mask |= special
         if "s" in letters:
-            wanted |= special
+            bits |= special
     if "t" in letters:
-        wanted |= 0o1000
+        bits |= 0o1000
     match operator:
         case "+":
-            return mode | wanted
+            return mode | bits
         case "-":
-            return mode & ~wanted
+            return mode & ~bits
         case _:
-            return mode & ~covered | wanted
+            return mode & ~mask | bits
 
 
 def _parse_bits(mode: int, letters: str, *, is_directory: bool) -> int:

@@ -5,7 +5,8 @@ which takes 50% longer per file, and do not have to be read again for the layer'
 
     copy_selected(root, selected, rules, deferred)   creates the directory, and leaves it empty
     work.commit(deferred)                            unmounts; the archive writer fills the
-                                                     directory on reaching it (`NewFolders.fill`)
+                                                     directory on reaching it
+                                                     (`NewDirectories.fill`)
 
 The archive is identical to one made by walking the finished directory. Regular files and
 directories are archived from known metadata; other entries are read back. Directories and small
@@ -28,13 +29,13 @@ from sampan.store.trees.archive import TreeWriter
 from sampan.store.trees.extractor import BadEntry, Extractor
 
 _NO_DATA = TarReader(io.BytesIO())
-_WHITEOUT = (0, 0)
-_ENTRY_BYTES = 16 << 10  # creating a file costs about as much as writing this
-_SMALL_BYTES = 32 << 10
+_WHITEOUT_DEVICE = (0, 0)
+_ENTRY_COST_BYTES = 16 << 10  # creating a file costs about as much as writing this
+_SMALL_FILE_BYTES = 32 << 10
 _BATCH_ENTRIES = 64
 _ROOT_FLAGS = os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC
 
-Change = Callable[[TarEntry, str], TarEntry]  # (entry, target path) -> the entry to write
+CopyTransform = Callable[[TarEntry, str], TarEntry]  # (entry, target path) -> the entry to write
 
 
 class CopyFailed(InvalidArgument):
@@ -42,25 +43,25 @@ class CopyFailed(InvalidArgument):
         super().__init__(f"failed to copy files: {reason}")
 
 
-class NewFolder(Struct, frozen=True):
+class NewDirectory(Struct, frozen=True):
     """A directory that is still to be filled with the files below `source` in `tree`."""
 
     tree: FileTree
     source: str
-    change: Change
+    change: CopyTransform
 
 
-class NewFolders:
+class NewDirectories:
     """The deferred directories of one copy, and the first path of each hard-linked file."""
 
     def __init__(self) -> None:
-        self.firsts: dict[Hashable, str] = {}
+        self.first_paths: dict[Hashable, str] = {}
         self._archived: set[str] = set()  # first paths that are already in the archive
-        self._waiting: dict[str, NewFolder] = {}
+        self._pending: dict[str, NewDirectory] = {}
 
-    def add(self, path: str, folder: NewFolder) -> None:
+    def add(self, path: str, directory: NewDirectory) -> None:
         """Defer filling a directory; `path` is relative to the root and has no symlinks."""
-        self._waiting[path] = folder
+        self._pending[path] = directory
 
     def fill(
         self, root: Path, on_written: Callable[[int], None], path: str, archive: TreeWriter
@@ -70,15 +71,17 @@ class NewFolders:
         `on_written` receives each entry's estimated I/O cost in bytes. The directory's own times
         are preserved. Raises CopyFailed, NoSpace.
         """
-        folder = self._waiting.pop(path, None)
-        if folder is None:
+        directory = self._pending.pop(path, None)
+        if directory is None:
             return False
         file_stat = (root / path).stat()
         root_fd = os.open(root, _ROOT_FLAGS)
         try:
             with Extractor(root, layer=False) as extractor:
-                filling = _Filling(self.firsts, self._archived, extractor, archive, root_fd)
-                filling.add_all(folder, path, on_written)
+                filling = _DirectoryFiller(
+                    self.first_paths, self._archived, extractor, archive, root_fd
+                )
+                filling.add_all(directory, path, on_written)
                 extractor.finish()
         except BadEntry as error:
             raise CopyFailed(error.message) from error
@@ -88,7 +91,7 @@ class NewFolders:
         return True
 
 
-class _Filling(Struct, frozen=True):
+class _DirectoryFiller(Struct, frozen=True):
     firsts: dict[Hashable, str]
     archived: set[str]
     extractor: Extractor
@@ -96,65 +99,69 @@ class _Filling(Struct, frozen=True):
     root_fd: int
     batch: list[tuple[TarEntry, TarReader]] = []  # in the archive, and not yet on the disk
 
-    def add_all(self, folder: NewFolder, path: str, on_written: Callable[[int], None]) -> None:
+    def add_all(
+        self, directory: NewDirectory, path: str, on_written: Callable[[int], None]
+    ) -> None:
         """Write the directory's source files below `path`, both to disk and to the archive."""
-        tree = folder.tree
-        cut = len(folder.source) + 1 if folder.source else 0
-        for entry in walk(tree, folder.source):
-            placed = folder.change(entry, f"{path}/{entry.name[cut:]}")
+        tree = directory.tree
+        prefix_length = len(directory.source) + 1 if directory.source else 0
+        for entry in walk(tree, directory.source):
+            target_entry = directory.change(entry, f"{path}/{entry.name[prefix_length:]}")
             if entry.kind is TarKind.REGULAR:
-                self._add_file(tree, entry, placed)
+                self._add_file(tree, entry, target_entry)
             elif entry.kind is TarKind.DIRECTORY:
-                self.archive.add_known(placed)
-                self.batch.append((placed, _NO_DATA))
+                self.archive.add_known(target_entry)
+                self.batch.append((target_entry, _NO_DATA))
             else:
-                self._add_other(placed)
-            on_written(entry.size_bytes + _ENTRY_BYTES)
+                self._add_other(target_entry)
+            on_written(entry.size_bytes + _ENTRY_COST_BYTES)
             if len(self.batch) >= _BATCH_ENTRIES:
                 self._write_batch()
         self._write_batch()
 
     def _write_batch(self) -> None:
-        for placed, data in self.batch:
-            self.extractor.add(placed, data)
+        for target_entry, data in self.batch:
+            self.extractor.add(target_entry, data)
         self.batch.clear()
 
-    def _write_now(self, placed: TarEntry, data: TarReader = _NO_DATA) -> None:
+    def _write_now(self, target_entry: TarEntry, data: TarReader = _NO_DATA) -> None:
         """Create an entry after flushing the batch, which may hold its parent or link target."""
         self._write_batch()
-        self.extractor.add(placed, data)
+        self.extractor.add(target_entry, data)
 
-    def _add_file(self, tree: FileTree, entry: TarEntry, placed: TarEntry) -> None:
+    def _add_file(self, tree: FileTree, entry: TarEntry, target_entry: TarEntry) -> None:
         """Write a regular file to disk and archive, as a hard link if its inode was seen."""
-        path = placed.name
+        path = target_entry.name
         inode = tree.inode(entry)
         first = path if inode is None else self.firsts.setdefault(inode, path)
         if first == path:
-            if entry.size_bytes <= _SMALL_BYTES:
+            if entry.size_bytes <= _SMALL_FILE_BYTES:
                 data = b"".join(tree.data(entry))
-                self.archive.add_known(placed, io.BytesIO(data))
-                self.batch.append((placed, _Held(data)))
+                self.archive.add_known(target_entry, io.BytesIO(data))
+                self.batch.append((target_entry, _BytesReader(data)))
             else:
-                self._write_now(placed, _Archiving(tree.data(entry), placed, self.archive))
+                self._write_now(
+                    target_entry, _TeeReader(tree.data(entry), target_entry, self.archive)
+                )
             self.archived.add(path)
             return
-        link = msgspec.structs.replace(placed, kind=TarKind.HARD_LINK, link=first, xattrs={})
+        link = msgspec.structs.replace(target_entry, kind=TarKind.HARD_LINK, link=first, xattrs={})
         if first in self.archived:
             self._write_now(link)
             self.archive.add_known(link)
         else:
             self._add_other(link)
 
-    def _add_other(self, placed: TarEntry) -> None:
+    def _add_other(self, target_entry: TarEntry) -> None:
         """Create an entry without content on disk, then archive it; refuse whiteouts."""
-        if placed.kind is TarKind.CHARACTER and placed.device == _WHITEOUT:
+        if target_entry.kind is TarKind.CHARACTER and target_entry.device == _WHITEOUT_DEVICE:
             # In a layer, this device is a whiteout; overlayfs also forbids creating it.
-            raise BadEntry("mknod", placed.name, "operation not permitted")
-        self._write_now(placed)
-        self.archive.add_one(self.root_fd, placed.name, placed.name)
+            raise BadEntry("mknod", target_entry.name, "operation not permitted")
+        self._write_now(target_entry)
+        self.archive.add_one(self.root_fd, target_entry.name, target_entry.name)
 
 
-class _Held(TarReader):
+class _BytesReader(TarReader):
     """Gives the extractor a small file's data from memory."""
 
     def __init__(self, data: bytes) -> None:
@@ -164,14 +171,14 @@ class _Held(TarReader):
         write_all(descriptor, self._data)
 
 
-class _Archiving(TarReader):
+class _TeeReader(TarReader):
     """Writes a file's data to the archive while the extractor writes it to the disk."""
 
     def __init__(
-        self, pieces: Iterator[bytes | memoryview], placed: TarEntry, archive: TreeWriter
+        self, chunks: Iterator[bytes | memoryview], target_entry: TarEntry, archive: TreeWriter
     ) -> None:
-        self._data = pieces
-        self._placed = placed
+        self._data = chunks
+        self._placed = target_entry
         self._archive = archive
         self._descriptor = -1
 
@@ -182,6 +189,6 @@ class _Archiving(TarReader):
 
     def read(self, size: int = CHUNK) -> memoryview:
         """Return the file's next chunk, after also writing the chunk to the disk."""
-        piece = memoryview(next(self._data, b""))  # at most CHUNK bytes, the requested size
-        write_all(self._descriptor, piece)
-        return piece
+        chunk = memoryview(next(self._data, b""))  # at most CHUNK bytes, the requested size
+        write_all(self._descriptor, chunk)
+        return chunk

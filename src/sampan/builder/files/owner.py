@@ -5,7 +5,7 @@ from pathlib import Path
 from sampan.errors import InvalidArgument
 from sampan.runtime.spec.users import read_rows
 
-_FILE_LIMIT = 8 << 20
+_MAX_FILE_BYTES = 8 << 20
 _MAX_ID = (1 << 31) - 1
 _MAX_DIGITS = 20
 
@@ -29,14 +29,14 @@ def resolve_owner(root: Path, text: str) -> tuple[int, int]:
         raise InvalidArgument(f"invalid chown string parse: {text}")
     uid = gid = _parse_id(user or "0")
     if uid is None:
-        uid = _look_up(root, "etc/passwd", user, 2)
-        gid = _look_up(root, "etc/passwd", user, 3)
+        uid = _look_up_id(root, "etc/passwd", user, 2)
+        gid = _look_up_id(root, "etc/passwd", user, 3)
         if uid is None or gid is None:
             raise UnknownOwner(field="uid", kind="user", name=user)
     if colon:
         gid = _parse_id(group)
         if gid is None:
-            gid = _look_up(root, "etc/group", group, 2)
+            gid = _look_up_id(root, "etc/group", group, 2)
     if gid is None:
         raise UnknownOwner(field="gid", kind="group", name=group)
     return uid, gid
@@ -52,7 +52,7 @@ def _parse_id(text: str) -> int | None:
     return value
 
 
-def _look_up(root: Path, path: str, name: str, column: int) -> int | None:
+def _look_up_id(root: Path, path: str, name: str, column: int) -> int | None:
     """Return the number in a column of the line that begins with `name`, or None."""
-    rows = read_rows(root, path, columns=column + 1, most_bytes=_FILE_LIMIT)
+    rows = read_rows(root, path, columns=column + 1, most_bytes=_MAX_FILE_BYTES)
     return next((_parse_id(row[column]) for row in rows if row[0] == name), None)

@@ -21,10 +21,10 @@ import msgspec
 from msgspec import Struct
 
 from sampan.builder.files.modes import ModeChange
-from sampan.builder.files.new_folders import Change, CopyFailed, NewFolder, NewFolders
+from sampan.builder.files.new_folders import CopyFailed, CopyTransform, NewDirectories, NewDirectory
 from sampan.builder.files.owner import resolve_owner
-from sampan.builder.files.selection import Selected
-from sampan.builder.files.trees import FileTree, PieceReader
+from sampan.builder.files.selection import SelectedSource
+from sampan.builder.files.trees import ChunkStreamReader, FileTree
 from sampan.errors import InvalidArgument
 from sampan.lib.atomicfile import write_all
 from sampan.lib.tar.reader import BLOCK, CorruptTar, TarEntry, TarKind, TarReader
@@ -63,155 +63,162 @@ class CopyRules(Struct, frozen=True, kw_only=True):
     mtime_ns: int | None = None
     folder_mode: int = 0o755
 
-    def unpacks(self, name: str) -> bool:
+    def should_unpack(self, name: str) -> bool:
         """Return whether an archive of that name is to be unpacked."""
         return name not in self.downloads if self.unpack is None else self.unpack
 
-    def mode_of(self, entry: TarEntry) -> int:
+    def compute_mode(self, entry: TarEntry) -> int:
         """Return the mode that a copied entry gets, with `--chmod` applied."""
         if self.chmod is None or entry.kind is TarKind.SYMLINK:
             return entry.mode
         return self.chmod(entry.mode, entry.kind is TarKind.DIRECTORY)
 
 
-def place(
+def copy_selected(
     root: Path,
-    selected: Sequence[Selected],
-    placement: CopyRules,
-    later: NewFolders | None = None,
+    selected: Sequence[SelectedSource],
+    rules: CopyRules,
+    deferred: NewDirectories | None = None,
 ) -> None:
     """Copy the selected entries into `root`; new directories may be added to `deferred` unfilled.
 
     Raises CopyFailed, ManySources, and InvalidArgument for bad archives and owners.
     """
-    owner = resolve_owner(root, placement.chown) if placement.chown else None
+    owner = resolve_owner(root, rules.chown) if rules.chown else None
     if len(selected) > 1 or any(selection.above or selection.is_filtered for selection in selected):
-        later = None  # sources may share a directory, and filters may omit directories
+        deferred = None  # sources may share a directory, and filters may omit directories
     try:
         for selection in selected:
-            _place_one(root, selection, placement, owner, later, is_alone=len(selected) == 1)
+            _copy_source(root, selection, rules, owner, deferred, is_only_source=len(selected) == 1)
     except (BadEntry, DirectoryInTheWay) as error:
         raise CopyFailed(error.message) from error
     except NotADirectoryError as error:
-        raise CopyFailed(f"{placement.destination}: not a directory") from error
+        raise CopyFailed(f"{rules.destination}: not a directory") from error
 
 
-def lay_out(tree: FileTree, path: str, target: Path) -> Path:
+def materialize(tree: FileTree, path: str, target: Path) -> Path:
     """Copy the file or directory at `path` to `target`, with owners and modes; return `target`."""
     entry = tree.find(path)
     assert entry is not None
-    selection = Selected(tree, path, "", entry)
+    selection = SelectedSource(tree, path, "", entry)
     if selection.is_directory:
         target.mkdir(exist_ok=True)
         target.chmod(entry.mode)
     root, base = (target, "") if selection.is_directory else (target.parent, target.name)
     with Extractor(root, layer=False) as extractor:
         for name, child_entry in selection.entries():
-            placed = msgspec.structs.replace(child_entry, name=name or base)
-            extractor.add(placed, _Data(tree, child_entry))
+            target_entry = msgspec.structs.replace(child_entry, name=name or base)
+            extractor.add(target_entry, _TreeFileReader(tree, child_entry))
         extractor.finish()
     return target
 
 
-def _place_one(
+def _copy_source(
     root: Path,
-    selection: Selected,
-    placement: CopyRules,
+    selection: SelectedSource,
+    rules: CopyRules,
     owner: tuple[int, int] | None,
-    later: NewFolders | None,
+    deferred: NewDirectories | None,
     *,
-    is_alone: bool,
+    is_only_source: bool,
 ) -> None:
     """Copy or unpack one COPY or ADD source to its destination below `root`."""
-    into_folder = placement.destination.endswith("/")
-    change = partial(_adapt_entry, placement=placement, owner=owner)
-    if selection.merges:
-        is_new = not resolve_beneath(root, placement.destination).exists()
-        folder = _ensure_destination(root, placement, owner)
-        if is_new and placement.chmod is not None and not selection.above:
-            folder.chmod(placement.chmod(stat.S_IMODE(folder.stat().st_mode), True))
-        if is_new and later is not None:
-            later.add(
-                str(folder.relative_to(root)), NewFolder(selection.tree, selection.path, change)
+    into_directory = rules.destination.endswith("/")
+    transform = partial(_adapt_entry, rules=rules, owner=owner)
+    if selection.is_merged:
+        is_new = not resolve_beneath(root, rules.destination).exists()
+        directory = _ensure_destination(root, rules, owner)
+        if is_new and rules.chmod is not None and not selection.above:
+            directory.chmod(rules.chmod(stat.S_IMODE(directory.stat().st_mode), True))
+        if is_new and deferred is not None:
+            deferred.add(
+                str(directory.relative_to(root)),
+                NewDirectory(selection.tree, selection.path, transform),
             )
         else:
-            _place_files(root, folder, selection, change, later, replaces=placement.replaces)
+            _copy_entries(root, directory, selection, transform, deferred, replaces=rules.replaces)
         return
-    if placement.unpacks(selection.name) and _is_archive(selection):
-        folder = _ensure_destination(root, placement, owner)
-        source = PieceReader(selection.tree.data(selection.entry))
-        into = "/" + str(folder.relative_to(root))
+    if rules.should_unpack(selection.name) and _is_archive(selection):
+        directory = _ensure_destination(root, rules, owner)
+        source = ChunkStreamReader(selection.tree.data(selection.entry))
+        into = "/" + str(directory.relative_to(root))
         plain_extract(source, root, into=into, owner=owner, keep_directories=True)
         return
-    target = resolve_beneath(root, placement.destination)
-    if into_folder or target.is_dir():
-        target = _ensure_destination(root, placement, owner) / selection.name
-    elif not is_alone:
-        raise ManySources(placement.keyword)
-    _make_parents(root, target.parent, placement, owner)
-    _place_files(root, target, selection, change, replaces=placement.replaces)
+    target = resolve_beneath(root, rules.destination)
+    if into_directory or target.is_dir():
+        target = _ensure_destination(root, rules, owner) / selection.name
+    elif not is_only_source:
+        raise ManySources(rules.keyword)
+    _make_parents(root, target.parent, rules, owner)
+    _copy_entries(root, target, selection, transform, replaces=rules.replaces)
 
 
-def _ensure_destination(root: Path, placement: CopyRules, owner: tuple[int, int] | None) -> Path:
+def _ensure_destination(root: Path, rules: CopyRules, owner: tuple[int, int] | None) -> Path:
     """Create a copy's destination directory below `root` if missing, and return it."""
-    folder = resolve_beneath(root, placement.destination)
-    _make_parents(root, folder, placement, owner)
-    return folder
+    directory = resolve_beneath(root, rules.destination)
+    _make_parents(root, directory, rules, owner)
+    return directory
 
 
 def _make_parents(
-    root: Path, folder: Path, placement: CopyRules, owner: tuple[int, int] | None
+    root: Path, directory: Path, rules: CopyRules, owner: tuple[int, int] | None
 ) -> None:
-    """Create `folder` and its missing parents below `root`, with the copy's mode."""
-    path = "/" + str(folder.relative_to(root))
-    make_dirs_beneath(root, path, mode=placement.folder_mode, owner=owner or (0, 0))
+    """Create `directory` and its missing parents below `root`, with the copy's mode."""
+    path = "/" + str(directory.relative_to(root))
+    make_dirs_beneath(root, path, mode=rules.folder_mode, owner=owner or (0, 0))
 
 
-def _place_files(
+def _copy_entries(
     root: Path,
     target: Path,
-    selection: Selected,
-    change: Change,
-    later: NewFolders | None = None,
+    selection: SelectedSource,
+    transform: CopyTransform,
+    deferred: NewDirectories | None = None,
     *,
     replaces: bool,
 ) -> None:
     """Copy the entries of one source to `target`, and keep its hard links."""
     base = target.relative_to(root).parts
-    firsts = {} if later is None else later.firsts
-    closed: set[str] = set()
+    first_paths = {} if deferred is None else deferred.first_paths
+    skipped: set[str] = set()
     with Extractor(root, layer=False, keep_directories=not replaces) as extractor:
-        for name, entry in selection.entries(closed):
+        for name, entry in selection.entries(skipped):
             path = "/".join((*base, name)) if name else "/".join(base)
-            placed = change(entry, path)
-            if later is not None and entry.kind is TarKind.DIRECTORY and _is_free(root, path):
-                later.add(path, NewFolder(selection.tree, entry.name, change))
-                closed.add(entry.name)
+            target_entry = transform(entry, path)
+            if (
+                deferred is not None
+                and entry.kind is TarKind.DIRECTORY
+                and _is_new_path(root, path)
+            ):
+                deferred.add(path, NewDirectory(selection.tree, entry.name, transform))
+                skipped.add(entry.name)
             inode = selection.tree.inode(entry) if entry.kind is TarKind.REGULAR else None
-            first = path if inode is None else firsts.setdefault(inode, path)
+            first = path if inode is None else first_paths.setdefault(inode, path)
             if first != path:
-                placed = msgspec.structs.replace(placed, kind=TarKind.HARD_LINK, link=first)
-            extractor.add(placed, _Data(selection.tree, entry))
+                target_entry = msgspec.structs.replace(
+                    target_entry, kind=TarKind.HARD_LINK, link=first
+                )
+            extractor.add(target_entry, _TreeFileReader(selection.tree, entry))
         extractor.finish()
 
 
-def _is_free(root: Path, path: str) -> bool:
+def _is_new_path(root: Path, path: str) -> bool:
     """Return whether the path does not exist and traverses no symlink."""
     return resolve_beneath(root, path) == root / path and not os.path.lexists(root / path)
 
 
 def _adapt_entry(
-    entry: TarEntry, path: str, *, placement: CopyRules, owner: tuple[int, int] | None
+    entry: TarEntry, path: str, *, rules: CopyRules, owner: tuple[int, int] | None
 ) -> TarEntry:
     """Return the entry with the path, owner, mode and time that it gets in the image."""
-    uid, gid = owner or ((entry.uid, entry.gid) if placement.keep_owner else (0, 0))
-    mtime_ns = entry.mtime_ns if placement.mtime_ns is None else placement.mtime_ns
+    uid, gid = owner or ((entry.uid, entry.gid) if rules.keep_owner else (0, 0))
+    mtime_ns = entry.mtime_ns if rules.mtime_ns is None else rules.mtime_ns
     return msgspec.structs.replace(
-        entry, name=path, uid=uid, gid=gid, mode=placement.mode_of(entry), mtime_ns=mtime_ns
+        entry, name=path, uid=uid, gid=gid, mode=rules.compute_mode(entry), mtime_ns=mtime_ns
     )
 
 
-class _Data(TarReader):
+class _TreeFileReader(TarReader):
     """Gives the extractor a member's data from a file of a tree."""
 
     def __init__(self, tree: FileTree, entry: TarEntry) -> None:
@@ -220,15 +227,15 @@ class _Data(TarReader):
 
     def copy_to(self, descriptor: int) -> None:
         """Write the member's content to the file descriptor."""
-        for piece in self._tree.data(self._member):
-            write_all(descriptor, piece)
+        for chunk in self._tree.data(self._member):
+            write_all(descriptor, chunk)
 
 
-def _is_archive(selection: Selected) -> bool:
+def _is_archive(selection: SelectedSource) -> bool:
     """Return whether the file's content is a tar, plain or compressed."""
     if selection.entry.kind is not TarKind.REGULAR or selection.entry.size_bytes == 0:
         return False
-    source = PieceReader(selection.tree.data(selection.entry))
+    source = ChunkStreamReader(selection.tree.data(selection.entry))
     try:
         compression, plain = open_decompressed(source)
         if compression is Compression.PLAIN and selection.entry.size_bytes < BLOCK:

@@ -19,13 +19,13 @@ from sampan.lib.concurrency.workers import Workers
 from sampan.lib.tar.reader import TarEntry
 from sampan.lib.web.url_secrets import hide_credentials
 
-_WEB = ("http://", "https://")
+_HTTP_SCHEMES = ("http://", "https://")
 
 
 class DownloadMismatch(InvalidArgument):
     def __init__(self, url: str, *, expected: str, actual: str) -> None:
-        shown = hide_credentials(url)
-        super().__init__(f"digest mismatch for {shown}: {actual}, expected: {expected}")
+        redacted_url = hide_credentials(url)
+        super().__init__(f"digest mismatch for {redacted_url}: {actual}, expected: {expected}")
 
 
 class BadChecksum(InvalidArgument):
@@ -64,8 +64,8 @@ class CopySources(Struct, frozen=True, kw_only=True):
 class FetchedSources:
     """After `fetch`, `files` and `repositories` hold fetched sources and `local` the rest."""
 
-    def __init__(self, wanted: CopySources, downloader: Downloader, workers: Workers) -> None:
-        self._wanted = wanted
+    def __init__(self, request: CopySources, downloader: Downloader, workers: Workers) -> None:
+        self._request = request
         self._downloader = downloader
         self._workers = workers
         self.files = FlatTree()
@@ -78,27 +78,27 @@ class FetchedSources:
 
         Raises InvalidArgument, DownloadMismatch, BadChecksum.
         """
-        wanted = self._wanted
-        for name, content in wanted.inline:
+        request = self._request
+        for name, content in request.inline:
             size = len(content)
             now_ns = time.time_ns()
             self.files.add(TarEntry(name=name, size_bytes=size, mtime_ns=now_ns), content)
-        if wanted.checksum:
-            self._check_checksum()
-        for source in wanted.sources:
+        if request.checksum:
+            self._validate_checksum()
+        for source in request.sources:
             await self._fetch_one(source)
 
     async def _fetch_one(self, source: str) -> None:
         """Clone or download a remote source of ADD; list any other source as local."""
-        wanted = self._wanted
-        git = parse_git_url(source) if wanted.is_add else None
+        request = self._request
+        git = parse_git_url(source) if request.is_add else None
         try:
             if git is not None:
                 path = await self._downloader.clone(
-                    git, keep_git_dir=wanted.keep_git_dir, checksum=wanted.checksum
+                    git, keep_git_dir=request.keep_git_dir, checksum=request.checksum
                 )
                 self.repositories.append(DirectoryTree(path))
-            elif wanted.is_add and source.startswith(_WEB):
+            elif request.is_add and source.startswith(_HTTP_SCHEMES):
                 await self._download(source)
             else:
                 self.local.append(source)
@@ -109,10 +109,10 @@ class FetchedSources:
 
     async def _download(self, url: str) -> None:
         download = await self._downloader.download(url)
-        if self._wanted.checksum:
+        if self._request.checksum:
             digest = await self._workers.run(digest_file, download.path)
-            if digest != self._wanted.checksum:
-                raise DownloadMismatch(url, expected=self._wanted.checksum, actual=digest)
+            if digest != self._request.checksum:
+                raise DownloadMismatch(url, expected=self._request.checksum, actual=digest)
         entry = TarEntry(
             name=download.name,
             mode=0o600,
@@ -122,21 +122,21 @@ class FetchedSources:
         self.files.add(entry, download.path)
         self.downloads.add(download.name)
 
-    def _check_checksum(self) -> None:
+    def _validate_checksum(self) -> None:
         """Raise BadChecksum unless `--checksum` is well-formed and has one remote source."""
-        wanted = self._wanted
-        if len(wanted.sources) + len(wanted.inline) != 1:
+        request = self._request
+        if len(request.sources) + len(request.inline) != 1:
             raise BadChecksum("checksum can't be specified for multiple sources")
-        source = wanted.sources[0] if wanted.sources else ""
+        source = request.sources[0] if request.sources else ""
         if parse_git_url(source) is not None:
-            if wanted.checksum.strip("0123456789abcdefABCDEF"):
-                raise BadChecksum(f"invalid checksum for a git repository: {wanted.checksum}")
+            if request.checksum.strip("0123456789abcdefABCDEF"):
+                raise BadChecksum(f"invalid checksum for a git repository: {request.checksum}")
             return
-        if not source.startswith(_WEB):
+        if not source.startswith(_HTTP_SCHEMES):
             raise BadChecksum("checksum requires HTTP(S) or Git sources")
-        algorithm, _, digits = wanted.checksum.partition(":")
+        algorithm, _, digits = request.checksum.partition(":")
         if algorithm != "sha256" or len(digits) != 64 or digits.strip("0123456789abcdef"):
-            raise BadChecksum(f"invalid checksum digest format: {wanted.checksum}")
+            raise BadChecksum(f"invalid checksum digest format: {request.checksum}")
 
 
 def digest_file(path: Path) -> str:

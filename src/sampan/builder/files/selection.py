@@ -24,8 +24,8 @@ from sampan.errors import InvalidArgument
 from sampan.lib.tar.reader import TarEntry, TarKind
 from sampan.store.trees.members import clean_parts
 
-_FOLDER = TarEntry(name="", kind=TarKind.DIRECTORY, mode=0o755)
-_MAGIC = re.compile(r"[*?\[\\]")
+_DIRECTORY_ENTRY = TarEntry(name="", kind=TarKind.DIRECTORY, mode=0o755)
+_WILDCARD = re.compile(r"[*?\[\\]")
 
 
 class SourceMissing(InvalidArgument):
@@ -38,7 +38,7 @@ class SourceMissing(InvalidArgument):
         )
 
 
-class Selected(Struct, frozen=True):
+class SelectedSource(Struct, frozen=True):
     """One expanded source: `path` in `tree`, with symlinks resolved.
 
     `called` is the path as written, and `name` is its last component. `above` lists the paths that
@@ -66,32 +66,32 @@ class Selected(Struct, frozen=True):
         return self.excluded is not None or self.included is not None
 
     @property
-    def merges(self) -> bool:
+    def is_merged(self) -> bool:
         """Whether the source's entries are merged into a destination directory."""
         return self.is_directory or bool(self.above)
 
-    def entries(self, closed: Container[str] = ()) -> Iterator[tuple[str, TarEntry]]:
+    def entries(self, skipped: Container[str] = ()) -> Iterator[tuple[str, TarEntry]]:
         """Yield each entry with its path below the destination, which is "" for a lone file.
 
-        The contents of the directories in `closed` are left out.
+        The contents of the directories in `skipped` are left out.
         """
         if self.included is None:
-            yield from self._list_entries(closed)
+            yield from self._list_entries(skipped)
             return
-        waiting: list[tuple[str, TarEntry]] = []  # directories without a match so far
+        pending: list[tuple[str, TarEntry]] = []  # directories without a match so far
         for path, entry in self._list_entries():
-            while waiting and not path.startswith(f"{waiting[-1][0]}/"):
-                waiting.pop()
-            if self.included.excluded(path or self.name):
-                yield from waiting
-                waiting.clear()
+            while pending and not path.startswith(f"{pending[-1][0]}/"):
+                pending.pop()
+            if self.included.is_excluded(path or self.name):
+                yield from pending
+                pending.clear()
                 yield path, entry
             elif entry.kind is TarKind.DIRECTORY:
-                waiting.append((path, entry))
+                pending.append((path, entry))
 
-    def _list_entries(self, closed: Container[str] = ()) -> Iterator[tuple[str, TarEntry]]:
-        """Yield the non-excluded entries with relative paths, not entering `closed` directories."""
-        if not self.merges:
+    def _list_entries(self, skipped: Container[str] = ()) -> Iterator[tuple[str, TarEntry]]:
+        """Yield the non-excluded entries with relative paths, not entering `skipped` directories."""
+        if not self.is_merged:
             if not self._is_excluded(self.name):
                 yield "", self.entry
             return
@@ -105,49 +105,51 @@ class Selected(Struct, frozen=True):
             if not self.is_directory:
                 return
             prefix += "/"
-        cut = len(self.path) + 1 if self.path else 0
-        for entry in walk(self.tree, self.path, closed):
-            path = prefix + entry.name[cut:]
+        prefix_length = len(self.path) + 1 if self.path else 0
+        for entry in walk(self.tree, self.path, skipped):
+            path = prefix + entry.name[prefix_length:]
             if not self._is_excluded(path):
                 yield path, entry
 
     def _list_parents(self) -> Iterator[tuple[str, TarEntry]]:
-        """Yield the parent folders that --parents keeps; a link among them becomes a directory."""
-        up = len(self.above) - 1
+        """Yield the parent directories that --parents keeps; a link among them becomes a directory."""
+        depth = len(self.above) - 1
         for index, path in enumerate(self.above[:-1]):
-            folder = "/".join(self.path.split("/")[: index - up])
-            entry = self.tree.find(folder)
-            is_folder = entry is not None and entry.kind is TarKind.DIRECTORY
-            yield path, entry if entry is not None and is_folder else _FOLDER
+            directory = "/".join(self.path.split("/")[: index - depth])
+            entry = self.tree.find(directory)
+            is_directory = entry is not None and entry.kind is TarKind.DIRECTORY
+            yield path, entry if entry is not None and is_directory else _DIRECTORY_ENTRY
 
     def _is_excluded(self, path: str) -> bool:
-        return self.excluded is not None and self.excluded.excluded(path)
+        return self.excluded is not None and self.excluded.is_excluded(path)
 
 
 def select_with_parents(
     tree: FileTree, source: str, *, keyword: str, from_context: bool
-) -> list[Selected]:
+) -> list[SelectedSource]:
     """Expand a COPY --parents source, keeping its parent directories (those after any `/./`).
 
     Raises the same errors as `select`.
     """
-    before = source.partition("/./")[0] if "/./" in source else ""
-    kept_from = max(len(clean_parts(before)), 1) if before else 0
+    stripped = source.partition("/./")[0] if "/./" in source else ""
+    start = max(len(clean_parts(stripped)), 1) if stripped else 0
     selections = []
     for selection in select(tree, source, keyword=keyword, from_context=from_context):
-        parts = selection.called.split("/")[kept_from:]
+        parts = selection.called.split("/")[start:]
         above = tuple("/".join(parts[: length + 1]) for length in range(len(parts)))
         selections.append(replace(selection, above=above) if any(parts) else selection)
     return selections
 
 
-def select(tree: FileTree, source: str, *, keyword: str, from_context: bool) -> list[Selected]:
+def select(
+    tree: FileTree, source: str, *, keyword: str, from_context: bool
+) -> list[SelectedSource]:
     """Return the entries that match a path or pattern; a pattern may match nothing.
 
     Raises SourceMissing for a missing path, and InvalidArgument for a bad pattern.
     """
     path = "/".join(clean_parts(source))  # `..` stops at the root, as in BuildKit
-    if not _MAGIC.search(path):
+    if not _WILDCARD.search(path):
         selection = _select_path(tree, path)
         if selection is None:
             raise SourceMissing(keyword, path, from_context=from_context)
@@ -167,29 +169,29 @@ def match_paths(tree: FileTree, pattern: str) -> list[str]:
     return list(_match_parts(tree, "", list(clean_parts(pattern)) or [""]))
 
 
-def _select_path(tree: FileTree, path: str) -> Selected | None:
+def _select_path(tree: FileTree, path: str) -> SelectedSource | None:
     """Resolve a path in the tree to a COPY source, or None if it doesn't exist."""
     resolved = resolve(tree, path)
     if resolved is None:
         return None
-    return Selected(tree, resolved.path, path.rpartition("/")[2], resolved.entry, called=path)
+    return SelectedSource(tree, resolved.path, path.rpartition("/")[2], resolved.entry, called=path)
 
 
-def _match_parts(tree: FileTree, folder: str, parts: list[str]) -> Iterator[str]:
+def _match_parts(tree: FileTree, directory: str, parts: list[str]) -> Iterator[str]:
     """Yield the matching paths, leaving their symlink components unresolved."""
     first = parts[0]
     rest = parts[1:]
     if first == "**":
-        yield from _match_at_any_depth(tree, folder, rest)
+        yield from _match_at_any_depth(tree, directory, rest)
         return
-    resolved = resolve(tree, folder)
+    resolved = resolve(tree, directory)
     if resolved is None or resolved.entry.kind is not TarKind.DIRECTORY:
         return
     matches = make_matcher(first)
     for name in tree.names(resolved.path):
         if not matches(name):
             continue
-        path = f"{folder}/{name}" if folder else name
+        path = f"{directory}/{name}" if directory else name
         if rest:
             yield from _match_parts(tree, path, rest)
         else:
@@ -205,49 +207,49 @@ def _match_at_any_depth(tree: FileTree, folder: str, rest: list[str]) -> Iterato
         yield from (entry.name for entry in walk(tree, resolved.path))
         return
     seen: set[str] = set()
-    folders = [resolved.path]
-    folders += [
+    directories = [resolved.path]
+    directories += [
         entry.name for entry in walk(tree, resolved.path) if entry.kind is TarKind.DIRECTORY
     ]
-    for directory in folders:
+    for directory in directories:
         for path in _match_parts(tree, directory, rest):
             if path not in seen:
                 seen.add(path)
                 yield path
 
 
-def hash_selection(selected: Sequence[Selected], files: dict[str, str] | None = None) -> str:
+def hash_selection(selected: Sequence[SelectedSource], files: dict[str, str] | None = None) -> str:
     """Return the hash that the history shows; add each entry's hash to `files`, by path."""
-    hashes = [_hash_one(selection, {} if files is None else files) for selection in selected]
+    hashes = [_hash_source(selection, {} if files is None else files) for selection in selected]
     if len(hashes) == 1:
         return hashes[0]
     joined = ",".join(hashes).encode()
     return f"multi:{hashlib.sha256(joined).hexdigest()}"
 
 
-def _hash_one(selected: Selected, files: dict[str, str]) -> str:
+def _hash_source(selected: SelectedSource, files: dict[str, str]) -> str:
     """Hash one COPY source, and add each of its files' hashes to `files` by path."""
     tree = selected.tree
-    if not selected.merges:
-        hashed = files[selected.path] = _hash_entry(tree, selected.name, selected.entry)
-        return f"file:{hashed}"
-    known = tree.known if isinstance(tree, ContextTree) and not selected.is_filtered else {}
+    if not selected.is_merged:
+        source_hash = files[selected.path] = _hash_entry(tree, selected.name, selected.entry)
+        return f"file:{source_hash}"
+    memo = tree.memo if isinstance(tree, ContextTree) and not selected.is_filtered else {}
     key = (selected.path, selected.above)
-    if key not in known:
-        known[key] = _hash_directory(selected)
-    hashed, cached_files = known[key]
+    if key not in memo:
+        memo[key] = _hash_directory(selected)
+    source_hash, cached_files = memo[key]
     files.update(cached_files)
-    return f"dir:{hashed}"
+    return f"dir:{source_hash}"
 
 
-def _hash_directory(selected: Selected) -> tuple[str, dict[str, str]]:
+def _hash_directory(selected: SelectedSource) -> tuple[str, dict[str, str]]:
     """Return the hash of a directory source, and its entries' hashes by path."""
     digest = hashlib.sha256()
     prefix = f"{selected.path}/" if selected.path else ""
     files = {}
     for name, entry in selected.entries():
-        hashed = files[prefix + name] = _hash_entry(selected.tree, name, entry)
-        digest.update(hashed.encode())
+        entry_hash = files[prefix + name] = _hash_entry(selected.tree, name, entry)
+        digest.update(entry_hash.encode())
     return digest.hexdigest(), files
 
 

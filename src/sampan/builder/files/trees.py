@@ -12,7 +12,7 @@ from msgspec import Struct
 from sampan.errors import InvalidArgument
 from sampan.lib.tar.reader import TarEntry, TarKind
 
-_LINK_LIMIT = 255  # as Go's filepath.EvalSymlinks
+_MAX_SYMLINKS = 255  # as Go's filepath.EvalSymlinks
 
 
 class FileTree(Protocol):
@@ -53,7 +53,7 @@ class ResolvedEntry(Struct, frozen=True):
 
 def resolve(tree: FileTree, path: str) -> ResolvedEntry | None:
     """Resolve all symlinks in `path` within the tree; None if missing. Raises LinkLoop."""
-    done: list[str] = []
+    resolved: list[str] = []
     rest = path.split("/")[::-1]
     links = 0
     entry = tree.find("")
@@ -62,29 +62,29 @@ def resolve(tree: FileTree, path: str) -> ResolvedEntry | None:
         if part in {"", "."}:
             continue
         if part == "..":
-            del done[-1:]
+            del resolved[-1:]
             continue
-        entry = tree.find("/".join([*done, part]))
+        entry = tree.find("/".join([*resolved, part]))
         if entry is None:
             return None
         if entry.kind is not TarKind.SYMLINK:
-            done.append(part)
+            resolved.append(part)
             continue
         links += 1
-        if links > _LINK_LIMIT:
+        if links > _MAX_SYMLINKS:
             raise LinkLoop(path)
         if entry.link.startswith("/"):
-            done.clear()
+            resolved.clear()
         rest.extend(entry.link.split("/")[::-1])
-    final = "/".join(done)
+    final = "/".join(resolved)
     entry = tree.find(final)
     return None if entry is None else ResolvedEntry(final, entry)
 
 
-def walk(tree: FileTree, path: str, closed: Container[str] = ()) -> Iterable[TarEntry]:
+def walk(tree: FileTree, path: str, skipped: Container[str] = ()) -> Iterable[TarEntry]:
     """Yield all entries below a directory, parents first and sorted; links aren't followed.
 
-    The contents of directories in `closed` are skipped; the caller may add one when it is yielded.
+    The contents of directories in `skipped` are skipped; the caller may add one when it is yielded.
     """
     pending = [iter(_list_children(tree, path))]  # no recursion: images can nest deeply
     while pending:
@@ -96,7 +96,7 @@ def walk(tree: FileTree, path: str, closed: Container[str] = ()) -> Iterable[Tar
         if entry is None:
             continue
         yield entry
-        if entry.kind is TarKind.DIRECTORY and name not in closed:
+        if entry.kind is TarKind.DIRECTORY and name not in skipped:
             pending.append(iter(_list_children(tree, name)))
 
 
@@ -104,14 +104,14 @@ def _list_children(tree: FileTree, path: str) -> list[str]:
     return [f"{path}/{name}" if path else name for name in tree.names(path)]
 
 
-class PieceReader:
+class ChunkStreamReader:
     """Adapts an iterator of chunks to a stream with `read`."""
 
-    def __init__(self, pieces: Iterator[bytes | memoryview]) -> None:
-        self._pieces = pieces
+    def __init__(self, chunks: Iterator[bytes | memoryview]) -> None:
+        self._chunks = chunks
         self._rest = memoryview(b"")
 
     def read(self, size: int, /) -> bytes:
-        piece = self._rest or memoryview(next(self._pieces, b""))
-        self._rest = piece[size:]
-        return bytes(piece[:size])
+        chunk = self._rest or memoryview(next(self._chunks, b""))
+        self._rest = chunk[size:]
+        return bytes(chunk[:size])

@@ -15,7 +15,7 @@ from sampan.builder.files.trees import FileTree, walk
 from sampan.errors import InvalidArgument
 from sampan.lib.tar.reader import CHUNK, TarEntry, TarKind
 
-_ROOT = TarEntry(name="", kind=TarKind.DIRECTORY, mode=0o755)
+_ROOT_ENTRY = TarEntry(name="", kind=TarKind.DIRECTORY, mode=0o755)
 
 
 class JoinedTree:
@@ -25,39 +25,39 @@ class JoinedTree:
         self._trees = trees
 
     def find(self, path: str) -> TarEntry | None:
-        folder, _, below = path.partition("/")
-        if not folder:
-            return _ROOT
-        tree = self._trees.get(folder)
-        entry = None if tree is None else tree.find(below)
+        directory, _, inner_path = path.partition("/")
+        if not directory:
+            return _ROOT_ENTRY
+        tree = self._trees.get(directory)
+        entry = None if tree is None else tree.find(inner_path)
         return None if entry is None else msgspec.structs.replace(entry, name=path)
 
     def names(self, path: str) -> list[str]:
         """Return the names in the directory `path`; the root lists the subtrees' names."""
-        folder, _, below = path.partition("/")
-        return self._trees[folder].names(below) if folder else sorted(self._trees)
+        directory, _, inner_path = path.partition("/")
+        return self._trees[directory].names(inner_path) if directory else sorted(self._trees)
 
     def digest(self, entry: TarEntry) -> str:
-        tree, own = self._split_entry(entry)
-        return tree.digest(own)
+        tree, inner_entry = self._split_entry(entry)
+        return tree.digest(inner_entry)
 
     def data(self, entry: TarEntry) -> Iterator[bytes | memoryview]:
         """Yield a file's content in chunks."""
-        tree, own = self._split_entry(entry)
-        return tree.data(own)
+        tree, inner_entry = self._split_entry(entry)
+        return tree.data(inner_entry)
 
     def inode(self, entry: TarEntry) -> Hashable | None:
         """Return the identity that a file's hard links share, or None if it has none."""
-        tree, own = self._split_entry(entry)
-        return tree.inode(own)
+        tree, inner_entry = self._split_entry(entry)
+        return tree.inode(inner_entry)
 
     def _split_entry(self, entry: TarEntry) -> tuple[FileTree, TarEntry]:
         """Return the subtree that holds the entry, and the entry as named in that subtree."""
-        folder, _, below = entry.name.partition("/")
-        return self._trees[folder], msgspec.structs.replace(entry, name=below)
+        directory, _, inner_path = entry.name.partition("/")
+        return self._trees[directory], msgspec.structs.replace(entry, name=inner_path)
 
 
-class FileTwice(InvalidArgument):
+class DuplicateFile(InvalidArgument):
     def __init__(self, path: str, first: str, second: str) -> None:
         super().__init__(
             f"cannot overwrite {path} from {first} with {second} when split option is disabled"
@@ -65,25 +65,25 @@ class FileTwice(InvalidArgument):
 
 
 class MergedTree:
-    """The union of several FileTrees. The constructor walks them all and raises FileTwice."""
+    """The union of several FileTrees. The constructor walks them all and raises DuplicateFile."""
 
     def __init__(self, trees: Mapping[str, FileTree]) -> None:
         self._owners: dict[str, FileTree] = {"": next(iter(trees.values()))}
-        self._below: dict[str, list[str]] = {"": []}
+        self._children: dict[str, list[str]] = {"": []}
         names: dict[str, str] = {}
         for name, tree in trees.items():
             for entry in walk(tree, ""):
                 path = entry.name
-                is_folder = entry.kind is TarKind.DIRECTORY
+                is_directory = entry.kind is TarKind.DIRECTORY
                 if path in self._owners:
-                    if is_folder and path in self._below:
+                    if is_directory and path in self._children:
                         continue
-                    raise FileTwice(path, names[path], name)
+                    raise DuplicateFile(path, names[path], name)
                 self._owners[path] = tree
                 names[path] = name
-                self._below[path.rpartition("/")[0]].append(path.rpartition("/")[2])
-                if is_folder:
-                    self._below[path] = []
+                self._children[path.rpartition("/")[0]].append(path.rpartition("/")[2])
+                if is_directory:
+                    self._children[path] = []
 
     def find(self, path: str) -> TarEntry | None:
         owner = self._owners.get(path)
@@ -91,7 +91,7 @@ class MergedTree:
 
     def names(self, path: str) -> list[str]:
         """Return the sorted names in the directory `path`."""
-        return sorted(self._below[path])
+        return sorted(self._children[path])
 
     def digest(self, entry: TarEntry) -> str:
         return self._owners[entry.name].digest(entry)
@@ -109,7 +109,7 @@ class FlatTree:
     """A FileTree without subdirectories; contents are bytes in memory or host files."""
 
     def __init__(self, files: Iterable[tuple[TarEntry, bytes | Path]] = ()) -> None:
-        self._entries: dict[str, TarEntry] = {"": _ROOT}
+        self._entries: dict[str, TarEntry] = {"": _ROOT_ENTRY}
         self._contents: dict[str, bytes | Path] = {}
         for entry, content in files:
             self.add(entry, content)
@@ -128,8 +128,8 @@ class FlatTree:
 
     def digest(self, entry: TarEntry) -> str:
         digest = hashlib.sha256()
-        for piece in self.data(entry):
-            digest.update(piece)
+        for chunk in self.data(entry):
+            digest.update(chunk)
         return digest.hexdigest()
 
     def data(self, entry: TarEntry) -> Iterator[bytes]:
@@ -139,8 +139,8 @@ class FlatTree:
             yield content
             return
         with content.open("rb") as source:
-            while piece := source.read(CHUNK):
-                yield piece
+            while chunk := source.read(CHUNK):
+                yield chunk
 
     def inode(self, entry: TarEntry) -> None:
         """Return None, because this tree has no hard links."""

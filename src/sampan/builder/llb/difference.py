@@ -15,7 +15,7 @@ from sampan.lib.units import NANOS
 from sampan.store.trees.archive import is_opaque
 from sampan.store.trees.members import OVERLAY_XATTRS
 
-_GONE = None
+_DELETED = None
 
 
 class TreeDifference:
@@ -29,97 +29,106 @@ class TreeDifference:
         self._lower, self._upper = map(os.fspath, (lower, upper))
         self._layer = None if layer is None else os.fspath(layer)
         self._changes: dict[str, os.stat_result | None] = {}
-        self._folders: list[str] = []
+        self._directories: list[str] = []
         self.is_whole_layer = layer is not None  # after `compare`: the layer is exactly the diff
 
-    def find(self) -> None:
+    def compare(self) -> None:
         """Compare the trees, and remember the changes for `write`."""
-        self._compare_folder("", is_inside=self._layer is not None)
+        self._compare_directory("", layer_only=self._layer is not None)
 
-    def write(self, into: Path) -> None:
-        """Write the changes into the empty directory `into`, as a layer."""
-        target = os.fspath(into)
+    def write(self, destination: Path) -> None:
+        """Write the changes into the empty directory `destination`, as a layer."""
+        target = os.fspath(destination)
         links: dict[tuple[int, int], str] = {}
         for path, file_stat in self._changes.items():
-            self._make_folders(path, target)
-            if file_stat is _GONE:
+            self._make_directories(path, target)
+            if file_stat is _DELETED:
                 os.mknod(target + path, stat.S_IFCHR, os.makedev(0, 0))
             elif not stat.S_ISDIR(file_stat.st_mode):
                 first = links.setdefault((file_stat.st_dev, file_stat.st_ino), target + path)
                 if file_stat.st_nlink > 1 and first != target + path:
                     os.link(first, target + path, follow_symlinks=False)
                 else:
-                    _copy(self._upper + path, target + path, file_stat)
-        for folder in self._folders:  # adding entries changed their times
-            shutil.copystat(self._upper + folder, target + folder)
+                    _copy_entry(self._upper + path, target + path, file_stat)
+        for directory in self._directories:  # adding entries changed their times
+            shutil.copystat(self._upper + directory, target + directory)
 
-    def _compare_folder(self, path: str, *, is_inside: bool) -> None:
-        """Compare the entries of `path`; with `is_inside`, only those in the layer."""
-        own = f"{self._layer}{path}"
-        if is_inside and is_opaque(own):
-            self.is_whole_layer = is_inside = False
+    def _compare_directory(self, path: str, *, layer_only: bool) -> None:
+        """Compare the entries of `path`; with `layer_only`, only those in the layer."""
+        layer_path = f"{self._layer}{path}"
+        if layer_only and is_opaque(layer_path):
+            self.is_whole_layer = layer_only = False
         names = (
-            {*_list(own)}
-            if is_inside
-            else {*_list(self._lower + path)} | {*_list(self._upper + path)}
+            {*_list_names(layer_path)}
+            if layer_only
+            else {*_list_names(self._lower + path)} | {*_list_names(self._upper + path)}
         )
         for name in sorted(names):
-            self._compare(f"{path}/{name}", is_inside=is_inside)
+            self._compare_entry(f"{path}/{name}", layer_only=layer_only)
 
-    def _compare(self, path: str, *, is_inside: bool) -> None:
+    def _compare_entry(self, path: str, *, layer_only: bool) -> None:
         """Record the changes at and below `path` between the lower and the upper tree."""
-        was = _lstat_or_none(self._lower + path)
-        now = _lstat_or_none(self._upper + path)
-        if now is None:
-            if was is not None:
-                self._changes[path] = _GONE
-        elif stat.S_ISDIR(now.st_mode):
-            if was is None or not self._has_same_attributes(path, was, now):
-                self._changes[path] = now
-            self._compare_folder(path, is_inside=is_inside)
+        old_stat = _lstat_or_none(self._lower + path)
+        new_stat = _lstat_or_none(self._upper + path)
+        if new_stat is None:
+            if old_stat is not None:
+                self._changes[path] = _DELETED
+        elif stat.S_ISDIR(new_stat.st_mode):
+            if old_stat is None or not self._has_same_attributes(path, old_stat, new_stat):
+                self._changes[path] = new_stat
+            self._compare_directory(path, layer_only=layer_only)
             return
-        elif was is None or not self._is_same(path, was, now):
-            self._changes[path] = now
-        if is_inside and path not in self._changes:
+        elif old_stat is None or not self._is_same(path, old_stat, new_stat):
+            self._changes[path] = new_stat
+        if layer_only and path not in self._changes:
             self.is_whole_layer = False
 
-    def _has_same_attributes(self, path: str, was: os.stat_result, now: os.stat_result) -> bool:
-        return (was.st_mode, was.st_uid, was.st_gid) == (
-            now.st_mode,
-            now.st_uid,
-            now.st_gid,
+    def _has_same_attributes(
+        self, path: str, old_stat: os.stat_result, new_stat: os.stat_result
+    ) -> bool:
+        return (old_stat.st_mode, old_stat.st_uid, old_stat.st_gid) == (
+            new_stat.st_mode,
+            new_stat.st_uid,
+            new_stat.st_gid,
         ) and _read_xattrs(self._lower + path) == _read_xattrs(self._upper + path)
 
-    def _is_same(self, path: str, was: os.stat_result, now: os.stat_result) -> bool:
+    def _is_same(self, path: str, old_stat: os.stat_result, new_stat: os.stat_result) -> bool:
         """Return whether a file has the same metadata and content in both trees."""
-        if not self._has_same_attributes(path, was, now) or was.st_rdev != now.st_rdev:
+        if (
+            not self._has_same_attributes(path, old_stat, new_stat)
+            or old_stat.st_rdev != new_stat.st_rdev
+        ):
             return False
         old = self._lower + path
         new = self._upper + path
-        if stat.S_ISLNK(now.st_mode):
+        if stat.S_ISLNK(new_stat.st_mode):
             return Path(old).readlink() == Path(new).readlink()
-        if was.st_size != now.st_size or not _has_same_time(was.st_mtime_ns, now.st_mtime_ns):
+        if old_stat.st_size != new_stat.st_size or not _has_same_time(
+            old_stat.st_mtime_ns, new_stat.st_mtime_ns
+        ):
             return False
-        return not stat.S_ISREG(now.st_mode) or filecmp.cmp(old, new, shallow=False)
+        return not stat.S_ISREG(new_stat.st_mode) or filecmp.cmp(old, new, shallow=False)
 
-    def _make_folders(self, path: str, target: str) -> None:
-        """Make the folders above `path`, and `path` if it is one, as the upper tree has them."""
+    def _make_directories(self, path: str, target: str) -> None:
+        """Make the directories above `path`, and `path` if it is one, as the upper tree has them."""
         file_stat = self._changes[path]
-        whole = f"{path}/" if file_stat is not None and stat.S_ISDIR(file_stat.st_mode) else path
-        for end in (place for place, letter in enumerate(whole) if letter == "/" and place):
-            folder = whole[:end]
-            if not os.path.lexists(target + folder):
-                Path(target + folder).mkdir()
-                _copy_attributes(self._upper + folder, target + folder)
-                self._folders.append(folder)
+        full_path = (
+            f"{path}/" if file_stat is not None and stat.S_ISDIR(file_stat.st_mode) else path
+        )
+        for end in (index for index, char in enumerate(full_path) if char == "/" and index):
+            directory = full_path[:end]
+            if not os.path.lexists(target + directory):
+                Path(target + directory).mkdir()
+                _copy_attributes(self._upper + directory, target + directory)
+                self._directories.append(directory)
 
 
-def has_opaque_folder(layer: Path) -> bool:
+def has_opaque_directory(layer: Path) -> bool:
     """Return whether a layer has an opaque directory, which hides those below. Blocks."""
-    return any(is_opaque(folder) for folder, _, _ in os.walk(layer))
+    return any(is_opaque(directory) for directory, _, _ in os.walk(layer))
 
 
-def _copy(source: str, target: str, file_stat: os.stat_result) -> None:
+def _copy_entry(source: str, target: str, file_stat: os.stat_result) -> None:
     """Copy a file, link or special file with its attributes; `file_stat` is its lstat."""
     if stat.S_ISREG(file_stat.st_mode):
         shutil.copyfile(source, target)
@@ -137,7 +146,7 @@ def _lstat_or_none(path: str) -> os.stat_result | None:
         return None
 
 
-def _list(path: str) -> list[str]:
+def _list_names(path: str) -> list[str]:
     """Return the names in a directory, or no names if `path` isn't a directory."""
     file_stat = _lstat_or_none(path)
     if file_stat is None or not stat.S_ISDIR(file_stat.st_mode):
@@ -146,11 +155,11 @@ def _list(path: str) -> list[str]:
         return [entry.name for entry in entries]
 
 
-def _has_same_time(was_ns: int, now_ns: int) -> bool:
+def _has_same_time(old_ns: int, new_ns: int) -> bool:
     """Return whether two times match; only seconds count if one may come from an archive."""
-    if was_ns % NANOS and now_ns % NANOS:
-        return was_ns == now_ns
-    return was_ns // NANOS == now_ns // NANOS
+    if old_ns % NANOS and new_ns % NANOS:
+        return old_ns == new_ns
+    return old_ns // NANOS == new_ns // NANOS
 
 
 def _read_xattrs(path: str) -> dict[str, bytes]:

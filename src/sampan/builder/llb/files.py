@@ -19,8 +19,8 @@ from sampan.builder.exporters import StepRecord
 from sampan.builder.files.directory import DirectoryTree
 from sampan.builder.files.modes import parse_mode
 from sampan.builder.files.owner import resolve_owner
-from sampan.builder.files.placement import CopyRules, place
-from sampan.builder.files.selection import Selected, hash_selection, match_paths, select
+from sampan.builder.files.placement import CopyRules, copy_selected
+from sampan.builder.files.selection import SelectedSource, hash_selection, match_paths, select
 from sampan.builder.files.trees import FileTree, resolve
 from sampan.builder.ops.tools import StepTools
 from sampan.builder.progress import Emit
@@ -39,12 +39,12 @@ from sampan.wire.buildkit.llb import (
 )
 from sampan.wire.buildkit.protobuf import encode
 
-_MAGIC = re.compile(r"[*?\[\\]")
+_WILDCARD = re.compile(r"[*?\[\\]")
 
 
-class MissingFolder(InvalidArgument):
-    def __init__(self, doing: str, path: str) -> None:
-        super().__init__(f"{doing} {path}: no such file or directory")
+class MissingDirectory(InvalidArgument):
+    def __init__(self, operation: str, path: str) -> None:
+        super().__init__(f"{operation} {path}: no such file or directory")
 
 
 class PlannedAction(Struct, frozen=True):
@@ -59,18 +59,24 @@ class LlbFileOp(Collaborator):
 
     actions: Sequence[PlannedAction]
     record: StepRecord
-    parts: StepTools
+    tools: StepTools
 
     async def key(self, inputs: Sequence[VertexResult]) -> CacheKey | None:
         """Compute the cache key from the base state, the actions and the copied files."""
         parts = []
         for action in self.actions:
-            hashed = ""
+            content_hash = ""
             if action.wanted.copy is not None:
-                async with self.parts.workspaces.open_tree(inputs[action.source]) as tree:
-                    chosen = await self.parts.workers.run(_select, tree, action.wanted.copy)
-                    hashed = await self.parts.workers.run(hash_selection, chosen) if chosen else ""
-            parts.append([encode(replace(action.wanted, input=0, secondaryInput=0)).hex(), hashed])
+                async with self.tools.workspaces.open_tree(inputs[action.source]) as tree:
+                    selections = await self.tools.workers.run(_select, tree, action.wanted.copy)
+                    content_hash = (
+                        await self.tools.workers.run(hash_selection, selections)
+                        if selections
+                        else ""
+                    )
+            parts.append(
+                [encode(replace(action.wanted, input=0, secondaryInput=0)).hex(), content_hash]
+            )
         return make_cache_key("llb-files", inputs[0].identity, *parts)
 
     async def run(self, inputs: Sequence[VertexResult], emit: Emit) -> VertexResult:
@@ -78,40 +84,40 @@ class LlbFileOp(Collaborator):
         base = inputs[0]
         state = ImageState() if isinstance(base, SourceFiles) else require_state(base)
         async with AsyncExitStack() as stack:
-            work = await stack.enter_async_context(self.parts.workspaces.writable(state))
+            work = await stack.enter_async_context(self.tools.workspaces.writable(state))
             for action in self.actions:
                 tree = None
                 if action.wanted.copy is not None:
-                    opened = self.parts.workspaces.open_tree(inputs[action.source])
+                    opened = self.tools.workspaces.open_tree(inputs[action.source])
                     tree = await stack.enter_async_context(opened)
-                await self.parts.workers.run(_apply_action, work.path, action.wanted, tree)
+                await self.tools.workers.run(_apply_action, work.path, action.wanted, tree)
             layer = await work.commit()
-            return await self.parts.commit(state, layer, self.record)
+            return await self.tools.commit(state, layer, self.record)
 
 
-def _select(tree: FileTree, copy: CopyAction) -> list[Selected]:
+def _select(tree: FileTree, copy: CopyAction) -> list[SelectedSource]:
     """Return the entries that a copy takes, with its patterns. Raises InvalidArgument."""
-    if copy.allowWildcard and _MAGIC.search(copy.src):
+    if copy.allowWildcard and _WILDCARD.search(copy.src):
         selections = select(tree, copy.src, keyword="copy", from_context=False)
     else:
-        selections = [_find_exactly(tree, copy.src)]
+        selections = [_select_literal(tree, copy.src)]
     if not selections and not copy.allowEmptyWildcard:
         raise InvalidArgument(f"{copy.src} not found")
-    for wanted in copy.required_paths:
-        if not select(tree, wanted, keyword="copy", from_context=False):
-            raise InvalidArgument(f"{wanted} not found")
+    for required_path in copy.required_paths:
+        if not select(tree, required_path, keyword="copy", from_context=False):
+            raise InvalidArgument(f"{required_path} not found")
     excluded = IgnoreRules(patterns=copy.exclude_patterns) if copy.exclude_patterns else None
     included = IgnoreRules(patterns=copy.include_patterns) if copy.include_patterns else None
     return [replace(selection, excluded=excluded, included=included) for selection in selections]
 
 
-def _find_exactly(tree: FileTree, path: str) -> Selected:
+def _select_literal(tree: FileTree, path: str) -> SelectedSource:
     """Return the entry at `path`, without wildcard expansion. Raises InvalidArgument."""
     resolved = resolve(tree, path.strip("/"))
     if resolved is None:
         raise InvalidArgument(f"lstat {path}: no such file or directory")
     name = path.rstrip("/").rpartition("/")[2]
-    return Selected(tree, resolved.path, name, resolved.entry, called=path.strip("/"))
+    return SelectedSource(tree, resolved.path, name, resolved.entry, called=path.strip("/"))
 
 
 def _apply_action(root: Path, action: FileAction, tree: FileTree | None) -> None:
@@ -136,51 +142,53 @@ def _apply_action(root: Path, action: FileAction, tree: FileTree | None) -> None
         raise Unsupported("this file action of LLB is not supported")
 
 
-def _make_file(root: Path, making: FileMaking) -> None:
-    target = resolve_beneath(root, making.path)
+def _make_file(root: Path, action: FileMaking) -> None:
+    target = resolve_beneath(root, action.path)
     if target.exists() and not target.is_file():  # the image may have a device or pipe there
-        raise InvalidArgument(f"mkfile {making.path}: exists and is not a regular file")
+        raise InvalidArgument(f"mkfile {action.path}: exists and is not a regular file")
     if not target.parent.is_dir():
-        raise MissingFolder("open", making.path)
-    target.write_bytes(making.data)
-    _set_owner_and_mode(root, target, making.mode or 0o644, making.owner)
-    _set_time(target, making.timestamp)
+        raise MissingDirectory("open", action.path)
+    target.write_bytes(action.data)
+    _set_owner_and_mode(root, target, action.mode or 0o644, action.owner)
+    _set_time(target, action.timestamp)
 
 
-def _make_directory(root: Path, folder: DirectoryMaking) -> None:
-    target = resolve_beneath(root, folder.path)
+def _make_directory(root: Path, action: DirectoryMaking) -> None:
+    target = resolve_beneath(root, action.path)
     if target.is_dir():
         return
-    owner = resolve_owner(root, _format_owner(folder.owner) or "0:0")
-    mode = (folder.mode or 0o755) & 0o777
-    if folder.makeParents:
-        make_dirs_beneath(root, folder.path, mode=mode, owner=owner)
+    owner = resolve_owner(root, _format_owner(action.owner) or "0:0")
+    mode = (action.mode or 0o755) & 0o777
+    if action.makeParents:
+        make_dirs_beneath(root, action.path, mode=mode, owner=owner)
     else:
         if not target.parent.is_dir():
-            raise MissingFolder("mkdir", folder.path)
+            raise MissingDirectory("mkdir", action.path)
         target.mkdir()
-        _set_owner_and_mode(root, target, mode, folder.owner)
-    _set_time(target, folder.timestamp)
+        _set_owner_and_mode(root, target, mode, action.owner)
+    _set_time(target, action.timestamp)
 
 
 def _copy(root: Path, copy: CopyAction, tree: FileTree) -> None:
     """Apply an LLB copy action, from `tree` into the file system at `root`."""
-    chosen = _select(tree, copy)
+    selections = _select(tree, copy)
     target = resolve_beneath(root, copy.dest)
     destination = copy.dest or "/"
     if not copy.dirCopyContents and (copy.dest.endswith("/") or target.is_dir()):
-        chosen = [
+        selections = [
             replace(selection, above=(selection.name,))
             if _is_non_root_directory(selection)
             else selection
-            for selection in chosen
+            for selection in selections
         ]
-    elif not copy.dirCopyContents and len(chosen) == 1 and _is_non_root_directory(chosen[0]):
-        # the folder itself gets the new name
-        chosen = [replace(chosen[0], above=(target.name,))]
+    elif (
+        not copy.dirCopyContents and len(selections) == 1 and _is_non_root_directory(selections[0])
+    ):
+        # the directory itself gets the new name
+        selections = [replace(selections[0], above=(target.name,))]
         destination = f"/{target.parent.relative_to(root)}/"
     mode = copy.modeStr or (f"{copy.mode & 0o7777:o}" if copy.mode >= 0 else "")
-    placement = CopyRules(
+    rules = CopyRules(
         keyword="copy",
         destination=destination,
         chown=_format_owner(copy.owner),
@@ -191,27 +199,27 @@ def _copy(root: Path, copy: CopyAction, tree: FileTree) -> None:
         mtime_ns=copy.timestamp if copy.timestamp > 0 else None,
         folder_mode=copy.mode & 0o777 if copy.mode >= 0 and not copy.modeStr else 0o755,
     )
-    place(root, chosen, placement)
+    copy_selected(root, selections, rules)
 
 
-def _is_non_root_directory(selection: Selected) -> bool:
+def _is_non_root_directory(selection: SelectedSource) -> bool:
     return selection.is_directory and bool(selection.path)
 
 
 def _remove_all(root: Path, removal: Removal) -> None:
     """Remove the path of an LLB rm action below `root`, or all its wildcard matches."""
-    if not (removal.allowWildcard and _MAGIC.search(removal.path)):
-        _remove(root, removal.path, missing=removal.allowNotFound)
+    if not (removal.allowWildcard and _WILDCARD.search(removal.path)):
+        _remove(root, removal.path, missing_ok=removal.allowNotFound)
         return
     for path in match_paths(DirectoryTree(root), removal.path):
-        _remove(root, path, missing=removal.allowNotFound)
+        _remove(root, path, missing_ok=removal.allowNotFound)
 
 
-def _remove(root: Path, path: str, *, missing: bool) -> None:
-    """Remove a file or tree without following a final symlink; `missing` allows ENOENT."""
+def _remove(root: Path, path: str, *, missing_ok: bool) -> None:
+    """Remove a file or tree without following a final symlink; `missing_ok` allows ENOENT."""
     target = _resolve_parent(root, path) / Path(path).name
     if not os.path.lexists(target):
-        if not missing:
+        if not missing_ok:
             raise InvalidArgument(f"remove {path}: no such file or directory")
     elif target.is_dir() and not target.is_symlink():
         shutil.rmtree(target)

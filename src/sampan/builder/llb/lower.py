@@ -26,13 +26,13 @@ from sampan.builder.llb.programs import (
     plan_program,
 )
 from sampan.builder.llb.stacks import LlbDiffOp, LlbMergeOp
-from sampan.builder.ops.exec import ROOT, RunOp
+from sampan.builder.ops.exec import ROOT_OUTPUT, RunOp
 from sampan.builder.ops.source import (
     BaseImages,
     BuildContext,
     ContextSource,
+    ExistingState,
     ImageSource,
-    KnownState,
 )
 from sampan.builder.ops.tools import StepTools
 from sampan.builder.progress import Emit, StepStarted
@@ -46,13 +46,14 @@ from sampan.wire.buildkit.common import Definition, PlatformMessage, SourceOp
 from sampan.wire.buildkit.llb import CopyAction, DiffInput, DiffOp, FileAction, LlbOp
 from sampan.wire.buildkit.protobuf import decode, unpack_integers
 
-_IMAGE = "docker-image://"
-RESULT = "build-result.invalid/image@"  # followed by the image id of another build's result
-_LIMIT = 10_000
-_NAME = "llb.customname"
-_WHOLE = FileAction(copy=CopyAction(src="/", dest="/", mode=-1, dirCopyContents=True))
+_IMAGE_SCHEME = "docker-image://"
+# Followed by the image id of another build's result.
+RESULT_IMAGE_PREFIX = "build-result.invalid/image@"
+_MAX_OPERATIONS = 10_000
+_CUSTOM_NAME_KEY = "llb.customname"
+_COPY_ALL = FileAction(copy=CopyAction(src="/", dest="/", mode=-1, dirCopyContents=True))
 
-ContextOf = Callable[[SourceOp], BuildContext]
+ContextResolver = Callable[[SourceOp], BuildContext]
 Outputs = dict[int, Vertex]
 
 
@@ -64,7 +65,7 @@ class OpDescription(Struct, frozen=True):
     use_cache: bool = True
 
 
-class _Lowered(Struct, frozen=True):
+class _PendingOp(Struct, frozen=True):
     """An operation being lowered; `asked` are the outputs that other operations use."""
 
     op: LlbOp
@@ -76,11 +77,11 @@ class _Lowered(Struct, frozen=True):
 class LlbLowering(Collaborator, kw_only=True):
     """Converts an LLB definition to vertices; `contexts` provides non-image sources."""
 
-    parts: StepTools
+    tools: StepTools
     images: BaseImages
-    contexts: ContextOf
-    _number: int = 0
-    _total: int = 0
+    contexts: ContextResolver
+    _step_number: int = 0
+    _total_steps: int = 0
 
     def lower(self, definition: Definition) -> Vertex:
         """Return the vertex of the definition's result, which is a state.
@@ -89,117 +90,126 @@ class LlbLowering(Collaborator, kw_only=True):
         """
         if not definition.ops:
             return self._make_scratch()
-        if not 1 < len(definition.ops) <= _LIMIT:
+        if not 1 < len(definition.ops) <= _MAX_OPERATIONS:
             raise BadDefinition(f"{len(definition.ops)} operations")
-        known: dict[str, Outputs] = {}
-        self._total = len(definition.ops) - 1
+        outputs_by_digest: dict[str, Outputs] = {}
+        self._total_steps = len(definition.ops) - 1
         ops = [decode(LlbOp, data) for data in definition.ops]
-        asked: dict[str, set[int]] = {}
-        for taken in (taken for op in ops for taken in op.inputs):
-            asked.setdefault(taken.digest, set()).add(taken.index)
+        used_outputs: dict[str, set[int]] = {}
+        for op_input in (op_input for op in ops for op_input in op.inputs):
+            used_outputs.setdefault(op_input.digest, set()).add(op_input.index)
         try:
             for op, data in zip(ops[:-1], definition.ops, strict=False):
                 digest = sha256_of(data)
-                told = _describe_op(definition, digest)
-                lowered = _Lowered(
-                    op, _list_inputs(op, known), frozenset(asked.get(digest, ())), told
+                description = _describe_op(definition, digest)
+                pending = _PendingOp(
+                    op,
+                    _list_inputs(op, outputs_by_digest),
+                    frozenset(used_outputs.get(digest, ())),
+                    description,
                 )
-                known[digest] = self._lower(lowered)
-            return self._as_state(_list_inputs(ops[-1], known)[0])
+                outputs_by_digest[digest] = self._lower(pending)
+            return self._as_state(_list_inputs(ops[-1], outputs_by_digest)[0])
         except IndexError:
             raise BadDefinition("an input that its operation doesn't have") from None
 
-    def as_image(self, state: ImageState) -> ImageState:
+    def ensure_image(self, state: ImageState) -> ImageState:
         """Return the state; for the empty state, store an exportable image without layers.
 
         Blocks.
         """
         if state.image is not None:
             return state
-        return store_stack(self.parts.workspaces.images, (), 0, self._make_record("scratch"))
+        return store_stack(self.tools.workspaces.images, (), 0, self._make_record("scratch"))
 
-    def _lower(self, lowered: _Lowered) -> Outputs:
+    def _lower(self, pending: _PendingOp) -> Outputs:
         """Convert one LLB operation to vertices, by output index."""
-        op = lowered.op
-        inputs = lowered.inputs
+        op = pending.op
+        inputs = pending.inputs
         if op.source is not None:
-            return {0: self._lower_source(op.source, parse_llb_platform(op.platform), lowered.told)}
+            return {0: self._lower_source(op.source, parse_llb_platform(op.platform), pending.told)}
         if op.exec is not None:
-            return self._lower_exec(lowered)
+            return self._lower_exec(pending)
         if op.file is not None:
             return ActionLowering(
                 op.file.actions,
                 inputs,
                 scratch=self._make_scratch(),
                 as_state=self._as_state,
-                make=partial(self._make_files, lowered.told),
-            ).outputs()
+                make_vertex=partial(self._make_file_vertex, pending.told),
+            ).lower_outputs()
         if op.merge is not None:
             states = [self._as_state(inputs[merged.input]) for merged in op.merge.inputs]
-            merge = LlbMergeOp(self._make_record("merge"), self.parts)
-            return {0: self._make_vertex(merge, states, "merge", lowered.told)}
+            merge = LlbMergeOp(self._make_record("merge"), self.tools)
+            return {0: self._make_vertex(merge, states, "merge", pending.told)}
         if op.diff is not None:
-            return {0: self._lower_diff(op.diff, inputs, lowered.told)}
+            return {0: self._lower_diff(op.diff, inputs, pending.told)}
         if op.passthrough is not None:
-            return self._pass_on(unpack_integers(op.passthrough.outputs), inputs)
+            return self._lower_passthrough(unpack_integers(op.passthrough.outputs), inputs)
         raise Unsupported("this operation of LLB is not supported")
 
     def _lower_source(
-        self, source: SourceOp, platform: Platform | None, told: OpDescription
+        self, source: SourceOp, platform: Platform | None, description: OpDescription
     ) -> Vertex:
-        if not source.identifier.startswith(_IMAGE):
-            return Vertex(ContextSource(self.contexts(source), whole=True), shows_result=False)
-        name = source.identifier.removeprefix(_IMAGE).removeprefix(RESULT)
+        if not source.identifier.startswith(_IMAGE_SCHEME):
+            return Vertex(
+                ContextSource(self.contexts(source), include_all=True), shows_result=False
+            )
+        name = source.identifier.removeprefix(_IMAGE_SCHEME).removeprefix(RESULT_IMAGE_PREFIX)
         pull = source.attrs.get("image.resolvemode") == "pull"
         op = ImageSource(self.images, name, platform=platform, pull=pull)
-        return Vertex(op, label=self._make_label(f"FROM {name}", told))
+        return Vertex(op, label=self._make_label(f"FROM {name}", description))
 
-    def _lower_exec(self, lowered: _Lowered) -> Outputs:
+    def _lower_exec(self, pending: _PendingOp) -> Outputs:
         """Return a vertex for each requested result of a program; the first shows its progress."""
-        wanted = lowered.op.exec
-        assert wanted is not None
-        program = plan_program(wanted, self.parts, lowered.asked)
-        root = find_root(wanted.mounts)
+        exec_op = pending.op.exec
+        assert exec_op is not None
+        program = plan_program(exec_op, self.tools, pending.asked)
+        root = find_root(exec_op.mounts)
         base = (
-            self._make_scratch() if root.input < 0 else self._as_state(lowered.inputs[root.input])
+            self._make_scratch() if root.input < 0 else self._as_state(pending.inputs[root.input])
         )
-        kept = {mount.source for mount in program.mounts if mount.output is not None}
+        output_sources = {mount.source for mount in program.mounts if mount.output is not None}
         sources = [
-            self._as_state(vertex) if place in kept else vertex
-            for place, vertex in enumerate(lowered.inputs, 1)
+            self._as_state(vertex) if index in output_sources else vertex
+            for index, vertex in enumerate(pending.inputs, 1)
         ]
-        step = RunOp(program, self._make_record(*program.argv), self.parts)
+        step = RunOp(program, self._make_record(*program.argv), self.tools)
         shared = SharedRun(step)
         outputs: Outputs = {}
-        label = self._make_label(f"RUN {' '.join(program.argv)}", lowered.told)
-        for output in sorted(lowered.asked):
-            result = ProgramResult(shared, ROOT if output == root.output else output)
+        label = self._make_label(f"RUN {' '.join(program.argv)}", pending.told)
+        for output in sorted(pending.asked):
+            result = ProgramResult(shared, ROOT_OUTPUT if output == root.output else output)
             outputs[output] = Vertex(
                 result,
                 (base, *sources),
                 None if outputs else label,
                 shows_result=not outputs,
-                use_cache=lowered.told.use_cache,
+                use_cache=pending.told.use_cache,
             )
         return outputs
 
-    def _lower_diff(self, op: DiffOp, inputs: Sequence[Vertex], told: OpDescription) -> Vertex:
-        def find(wanted: DiffInput | None) -> Vertex:
-            if wanted is None or wanted.input < 0:
+    def _lower_diff(
+        self, op: DiffOp, inputs: Sequence[Vertex], description: OpDescription
+    ) -> Vertex:
+        def resolve_input(diff_input: DiffInput | None) -> Vertex:
+            if diff_input is None or diff_input.input < 0:
                 return self._make_scratch()
-            return self._as_state(inputs[wanted.input])
+            return self._as_state(inputs[diff_input.input])
 
-        diff = LlbDiffOp(self._make_record("diff"), self.parts)
-        return self._make_vertex(diff, [find(op.lower), find(op.upper)], "diff", told)
+        diff = LlbDiffOp(self._make_record("diff"), self.tools)
+        return self._make_vertex(
+            diff, [resolve_input(op.lower), resolve_input(op.upper)], "diff", description
+        )
 
-    def _pass_on(self, places: Sequence[int], inputs: Sequence[Vertex]) -> Outputs:
-        """Make outputs that forward the inputs at `places` once all inputs are solved."""
-        if not all(0 <= place < len(inputs) for place in places):
+    def _lower_passthrough(self, indexes: Sequence[int], inputs: Sequence[Vertex]) -> Outputs:
+        """Make outputs that forward the inputs at `indexes` once all inputs are solved."""
+        if not all(0 <= index < len(inputs) for index in indexes):
             raise IndexError
         states = tuple(self._as_state(vertex) for vertex in inputs)
         return {
-            number: Vertex(PassOn(place), states, shows_result=False)
-            for number, place in enumerate(places)
+            number: Vertex(ForwardInputOp(index), states, shows_result=False)
+            for number, index in enumerate(indexes)
         }
 
     def _as_state(self, vertex: Vertex) -> Vertex:
@@ -207,41 +217,49 @@ class LlbLowering(Collaborator, kw_only=True):
         if not isinstance(vertex.op, ContextSource):
             return vertex
         inputs = (self._make_scratch(), vertex)
-        return self._make_files(OpDescription(), [PlannedAction(_WHOLE, 1)], inputs, "copy /")
+        return self._make_file_vertex(
+            OpDescription(), [PlannedAction(_COPY_ALL, 1)], inputs, "copy /"
+        )
 
-    def _make_files(
-        self, told: OpDescription, steps: Sequence[PlannedAction], on: Sequence[Vertex], text: str
+    def _make_file_vertex(
+        self,
+        description: OpDescription,
+        steps: Sequence[PlannedAction],
+        inputs: Sequence[Vertex],
+        text: str,
     ) -> Vertex:
         """Turn planned file actions into one vertex."""
-        op = LlbFileOp(steps, self._make_record(text), self.parts)
-        return self._make_vertex(op, on, text, told)
+        op = LlbFileOp(steps, self._make_record(text), self.tools)
+        return self._make_vertex(op, inputs, text, description)
 
     def _make_vertex(
-        self, op: Operation, inputs: Sequence[Vertex], text: str, told: OpDescription
+        self, op: Operation, inputs: Sequence[Vertex], text: str, description: OpDescription
     ) -> Vertex:
-        label = self._make_label(text, told)
-        use_cache = told.use_cache
+        label = self._make_label(text, description)
+        use_cache = description.use_cache
         return Vertex(op, tuple(inputs), label, use_cache=use_cache)
 
     def _make_scratch(self) -> Vertex:
         """Create a vertex for the empty state, as for FROM scratch."""
-        return Vertex(KnownState(), shows_result=False)
+        return Vertex(ExistingState(), shows_result=False)
 
-    def _make_label(self, text: str, told: OpDescription) -> StepStarted:
+    def _make_label(self, text: str, description: OpDescription) -> StepStarted:
         """Advance the step counter and return a label, preferring the client's custom name."""
-        self._number += 1
-        place = f"[{self._number}/{self._total}]"
-        if told.name:
-            place, _, text = told.name.partition(" ")
-        return StepStarted(self._number, self._total, text, place, digest=told.digest)
+        self._step_number += 1
+        prefix = f"[{self._step_number}/{self._total_steps}]"
+        if description.name:
+            prefix, _, text = description.name.partition(" ")
+        return StepStarted(
+            self._step_number, self._total_steps, text, prefix, digest=description.digest
+        )
 
     def _make_record(self, *command: str) -> StepRecord:
         """Create a step's record with `command` for its history and an empty config."""
-        platform = self.parts.platform
+        platform = self.tools.platform
         return StepRecord(command=command, config=ImageRunConfig(), author="", platform=platform)
 
 
-class PassOn(Uncached, Struct, frozen=True):
+class ForwardInputOp(Uncached, Struct, frozen=True):
     """An Operation that returns its input at index `place`, once all inputs are solved."""
 
     place: int
@@ -255,18 +273,22 @@ def _describe_op(definition: Definition, digest: str) -> OpDescription:
     metadata = definition.metadata.get(digest)
     if metadata is None:
         return OpDescription(digest)
-    return OpDescription(digest, metadata.description.get(_NAME, ""), not metadata.ignore_cache)
+    return OpDescription(
+        digest, metadata.description.get(_CUSTOM_NAME_KEY, ""), not metadata.ignore_cache
+    )
 
 
-def _list_inputs(op: LlbOp, known: dict[str, Outputs]) -> list[Vertex]:
+def _list_inputs(op: LlbOp, outputs_by_digest: dict[str, Outputs]) -> list[Vertex]:
     """Look up an operation's input vertices by digest. Raises BadDefinition."""
     try:
-        return [known[step_input.digest][step_input.index] for step_input in op.inputs]
+        return [outputs_by_digest[step_input.digest][step_input.index] for step_input in op.inputs]
     except KeyError:
         raise BadDefinition("an input that no operation makes, or that isn't kept") from None
 
 
-def parse_llb_platform(given: PlatformMessage | None) -> Platform | None:
-    if given is None or not given.OS:
+def parse_llb_platform(message: PlatformMessage | None) -> Platform | None:
+    if message is None or not message.OS:
         return None
-    return normalise(Platform(os=given.OS, architecture=given.Architecture, variant=given.Variant))
+    return normalise(
+        Platform(os=message.OS, architecture=message.Architecture, variant=message.Variant)
+    )

@@ -19,9 +19,9 @@ from msgspec import field
 from sampan.builder.cache.keys import CacheKey, make_cache_key
 from sampan.builder.dockerfile.run_mounts import MountKind, RunMount, Sharing
 from sampan.builder.entitlements import check_step
-from sampan.builder.executor import OwnSettings
+from sampan.builder.executor import StepOverrides
 from sampan.builder.lower.stage import DEFAULT_PATH
-from sampan.builder.ops.exec import ROOT, Program, RunOp
+from sampan.builder.ops.exec import ROOT_OUTPUT, Program, RunOp
 from sampan.builder.ops.tools import StepTools
 from sampan.builder.progress import Emit
 from sampan.builder.results import ImageState, VertexResult
@@ -32,8 +32,8 @@ from sampan.wire.buildkit.llb import ExecMeta, ExecMount, ExecOp, MountType, Sec
 from sampan.wire.buildkit.protobuf import unpack_integers
 from sampan.wire.containers import Ulimit
 
-SHARING = (Sharing.SHARED, Sharing.PRIVATE, Sharing.LOCKED)
-_NETWORKS = ("", "host", "none")
+SHARING_MODES = (Sharing.SHARED, Sharing.PRIVATE, Sharing.LOCKED)
+_NETWORK_MODES = ("", "host", "none")
 
 
 class BadDefinition(InvalidArgument):
@@ -56,16 +56,18 @@ class SharedRun(Collaborator):
                 self._key = await self.op.key(inputs)
             return self._key
 
-    async def results(self, inputs: Sequence[VertexResult], emit: Emit) -> Mapping[int, ImageState]:
+    async def run_once(
+        self, inputs: Sequence[VertexResult], emit: Emit
+    ) -> Mapping[int, ImageState]:
         """Run the program, only once, and return its resulting states by output number."""
         async with self._lock:
             if self._results is None:
-                self._results = await self.op.perform(inputs, emit)
+                self._results = await self.op.execute(inputs, emit)
             return self._results
 
 
 class ProgramResult(Collaborator):
-    """An Operation for one output of a shared run; `number` is ROOT or a mount's output."""
+    """An Operation for one output of a shared run; `number` is ROOT_OUTPUT or a mount's output."""
 
     shared: SharedRun
     number: int
@@ -73,7 +75,7 @@ class ProgramResult(Collaborator):
     async def key(self, inputs: Sequence[VertexResult]) -> CacheKey | None:
         """Return the cache key of this output of the program: its root or a mount."""
         key = await self.shared.key(inputs)
-        if key is None or self.number == ROOT:
+        if key is None or self.number == ROOT_OUTPUT:
             return key
         return make_cache_key("exec-mount", self._get_mount_base(inputs), key.digest, self.number)
 
@@ -85,7 +87,7 @@ class ProgramResult(Collaborator):
 
     async def run(self, inputs: Sequence[VertexResult], emit: Emit) -> VertexResult:
         """Run the shared program if it hasn't run yet, and return this output's state."""
-        return (await self.shared.results(inputs, emit))[self.number]
+        return (await self.shared.run_once(inputs, emit))[self.number]
 
 
 def find_root(mounts: Sequence[ExecMount]) -> ExecMount:
@@ -96,52 +98,52 @@ def find_root(mounts: Sequence[ExecMount]) -> ExecMount:
     raise BadDefinition("a program without a root")
 
 
-def plan_program(wanted: ExecOp, parts: StepTools, kept: frozenset[int]) -> Program:
-    """Convert an exec operation; `kept` are the outputs that others use.
+def plan_program(exec_op: ExecOp, tools: StepTools, used_outputs: frozenset[int]) -> Program:
+    """Convert an exec operation; `used_outputs` are the outputs that others use.
 
     Raises BadDefinition, NotEntitled.
     """
-    meta = wanted.meta
+    meta = exec_op.meta
     if meta is None or not meta.args:
         raise BadDefinition("a program without arguments")
-    network = name_network(wanted.network)
-    insecure = is_insecure(wanted.security)
-    check_step(parts.entitlements, host_network=network == "host", insecure=insecure)
-    root = find_root(wanted.mounts)
+    network = get_network_name(exec_op.network)
+    insecure = is_insecure(exec_op.security)
+    check_step(tools.entitlements, host_network=network == "host", insecure=insecure)
+    root = find_root(exec_op.mounts)
     cwd = meta.cwd or "/"
-    mounts = [plan_mount(mount, cwd, kept) for mount in wanted.mounts if mount is not root]
+    mounts = [plan_mount(mount, cwd, used_outputs) for mount in exec_op.mounts if mount is not root]
     mounts += [
         PlannedMount(
             RunMount(
                 kind=MountKind.SECRET, id=secret.ID, env=secret.name, required=not secret.optional
             )
         )
-        for secret in wanted.secretenv
+        for secret in exec_op.secretenv
     ]
-    own, keyed = plan_settings(meta, readonly=root.readonly, insecure=insecure)
+    overrides, key_fields = plan_settings(meta, readonly=root.readonly, insecure=insecure)
     return Program(
         argv=tuple(meta.args),
         env={"PATH": DEFAULT_PATH, **dict(variable.partition("=")[::2] for variable in meta.env)},
         unkeyed_env=_list_proxies(meta),
         cwd=cwd,
         user=meta.user,
-        network_mode=parts.network_mode,
-        hostname=meta.hostname or parts.hostname,
+        network_mode=tools.network_mode,
+        hostname=meta.hostname or tools.hostname,
         keyed_hostname=meta.hostname,
         network=network,
         mounts=tuple(mounts),
-        own=own,
-        keyed_own=keyed,
+        own=overrides,
+        keyed_own=key_fields,
         exit_codes=frozenset(unpack_integers(meta.validExitCodes)) or frozenset({0}),
     )
 
 
 def plan_settings(
     meta: ExecMeta, *, readonly: bool, insecure: bool
-) -> tuple[OwnSettings | None, dict[str, object]]:
+) -> tuple[StepOverrides | None, dict[str, object]]:
     """Return the step's overrides, or None, and the subset that belongs in its cache key."""
     hosts = tuple(f"{host.Host}:{host.IP}" for host in meta.extraHosts)
-    own = OwnSettings(
+    overrides = StepOverrides(
         extra_hosts=hosts,
         ulimits=tuple(
             Ulimit(Name=ulimit.Name, Soft=ulimit.Soft, Hard=ulimit.Hard) for ulimit in meta.ulimit
@@ -150,22 +152,22 @@ def plan_settings(
         readonly_root=readonly,
         privileged=insecure,
     )
-    keyed: dict[str, object] = {"extra_hosts": hosts} if hosts else {}
+    key_fields: dict[str, object] = {"extra_hosts": hosts} if hosts else {}
     if readonly:
-        keyed["readonly_root"] = True
+        key_fields["readonly_root"] = True
     if insecure:
-        keyed["security"] = "insecure"
-    return (None if own == OwnSettings() else own), keyed
+        key_fields["security"] = "insecure"
+    return (None if overrides == StepOverrides() else overrides), key_fields
 
 
 def _list_proxies(meta: ExecMeta) -> dict[str, str]:
     """Return the proxy environment variables that are set, in lower and upper case."""
-    given = meta.proxy_env
-    if given is None:
+    proxy_env = meta.proxy_env
+    if proxy_env is None:
         return {}
     proxies: dict[str, str] = {}
     for name in ("http_proxy", "https_proxy", "ftp_proxy", "no_proxy", "all_proxy"):
-        if value := getattr(given, name):
+        if value := getattr(proxy_env, name):
             proxies |= {name: value, name.upper(): value}
     return proxies
 
@@ -177,9 +179,9 @@ def is_insecure(number: int) -> bool:
     return number == 1
 
 
-def name_network(number: int) -> str:
+def get_network_name(number: int) -> str:
     """Return the name of a network mode: "host", "none", or "" for the build's own."""
-    return _NETWORKS[number] if 0 <= number < len(_NETWORKS) else ""
+    return _NETWORK_MODES[number] if 0 <= number < len(_NETWORK_MODES) else ""
 
 
 def resolve_target(mount: ExecMount, cwd: str = "/") -> str:
@@ -187,7 +189,7 @@ def resolve_target(mount: ExecMount, cwd: str = "/") -> str:
     return posixpath.normpath(posixpath.join("/", cwd, mount.dest)).replace("//", "/")
 
 
-def plan_mount(mount: ExecMount, cwd: str, kept: frozenset[int]) -> PlannedMount:
+def plan_mount(mount: ExecMount, cwd: str, used_outputs: frozenset[int]) -> PlannedMount:
     """Convert a mount; inputs are numbered from 1, after the root. Raises BadDefinition."""
     source = mount.input + 1 if mount.input >= 0 else 0
     target = resolve_target(mount, cwd)
@@ -195,7 +197,7 @@ def plan_mount(mount: ExecMount, cwd: str, kept: frozenset[int]) -> PlannedMount
     match mount.mountType:
         case MountType.BIND:
             run_mount = RunMount(target=target, source=selector, readonly=mount.readonly)
-            output = mount.output if mount.output in kept and not mount.readonly else None
+            output = mount.output if mount.output in used_outputs and not mount.readonly else None
             return PlannedMount(run_mount, source, output)
         case MountType.TMPFS:
             size = mount.tmpfs.size if mount.tmpfs is not None else 0
@@ -209,18 +211,18 @@ def plan_mount(mount: ExecMount, cwd: str, kept: frozenset[int]) -> PlannedMount
                 source=selector,
                 readonly=mount.readonly,
                 id=mount.cache.ID,
-                sharing=SHARING[min(max(mount.cache.sharing, 0), 2)],
+                sharing=SHARING_MODES[min(max(mount.cache.sharing, 0), 2)],
             )
         case MountType.SECRET if mount.secret is not None:
-            run_mount = _make_lent_mount(MountKind.SECRET, target, mount.secret)
+            run_mount = _make_secret_mount(MountKind.SECRET, target, mount.secret)
         case MountType.SSH if mount.ssh is not None:
-            run_mount = _make_lent_mount(MountKind.SSH, target, mount.ssh)
+            run_mount = _make_secret_mount(MountKind.SSH, target, mount.ssh)
         case _:
             raise BadDefinition(f"mount of {target}")
     return PlannedMount(run_mount, source)
 
 
-def _make_lent_mount(kind: MountKind, target: str, options: SecretMountOptions) -> RunMount:
+def _make_secret_mount(kind: MountKind, target: str, options: SecretMountOptions) -> RunMount:
     """Build the mount of a secret or an ssh agent from its LLB options."""
     return RunMount(
         kind=kind,

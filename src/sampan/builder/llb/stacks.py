@@ -12,8 +12,8 @@ step never saw. For a diff, a layer is also rebuilt if it contains files rewritt
 from collections.abc import Sequence
 
 from sampan.builder.cache.keys import CacheKey, make_cache_key
-from sampan.builder.exporters import OwnedLayer, StepRecord, list_layers, store_stack
-from sampan.builder.llb.difference import TreeDifference, has_opaque_folder
+from sampan.builder.exporters import ImageLayer, StepRecord, list_layers, store_stack
+from sampan.builder.llb.difference import TreeDifference, has_opaque_directory
 from sampan.builder.ops.tools import StepTools
 from sampan.builder.progress import Emit
 from sampan.builder.results import ImageState, VertexResult, require_state
@@ -26,25 +26,25 @@ class LayerStacker(Collaborator):
     """Makes images of existing layers, for merges and differences."""
 
     record: StepRecord
-    parts: StepTools
+    tools: StepTools
 
-    async def commit(self, layers: Sequence[OwnedLayer]) -> ImageState:
+    async def commit(self, layers: Sequence[ImageLayer]) -> ImageState:
         """Unpack the layers in this order, and store an image of them."""
-        return await self.parts.workers.run(self._commit, layers)
+        return await self.tools.workers.run(self._commit, layers)
 
-    def _commit(self, layers: Sequence[OwnedLayer]) -> ImageState:
+    def _commit(self, layers: Sequence[ImageLayer]) -> ImageState:
         """Lease and unpack the layers, and store an image that consists of them."""
-        lease = self.parts.workspaces.lease
+        lease = self.tools.workspaces.lease
         for layer in layers:
             lease.add_content(layer.blob.digest)
-        usage = self.parts.workspaces.unpacker.ensure_unpacked(
+        usage = self.tools.workspaces.unpacker.ensure_unpacked(
             [layer.diff_id for layer in layers], [layer.blob for layer in layers], lease=lease
         )
-        return store_stack(self.parts.workspaces.images, layers, usage.size_bytes, self.record)
+        return store_stack(self.tools.workspaces.images, layers, usage.size_bytes, self.record)
 
-    async def apart(
-        self, layers: Sequence[OwnedLayer], first: int, *, compares: bool
-    ) -> list[OwnedLayer]:
+    async def make_relocatable(
+        self, layers: Sequence[ImageLayer], start: int, *, skip_unchanged: bool
+    ) -> list[ImageLayer]:
         """Return the layers from index `start`, rebuilt where needed to be valid on other bases.
 
         With `skip_unchanged`, unchanged files are omitted. A rebuilt layer that is empty is
@@ -52,42 +52,44 @@ class LayerStacker(Collaborator):
         """
         chain = chain_ids([layer.diff_id for layer in layers])
         differences = []
-        for place in range(first, len(layers)):
-            below = chain[place - 1] if place else None
-            name = chain[place]
-            upper = self.parts.workspaces.snapshots.upper(name)
-            layer: OwnedLayer | None = layers[place]
-            if compares or await self.parts.workers.run(has_opaque_folder, upper):
-                layer = await self.compare(below, name, layers[place])
+        for index in range(start, len(layers)):
+            lower_chain = chain[index - 1] if index else None
+            upper_chain = chain[index]
+            upper = self.tools.workspaces.snapshots.upper(upper_chain)
+            layer: ImageLayer | None = layers[index]
+            if skip_unchanged or await self.tools.workers.run(has_opaque_directory, upper):
+                layer = await self.compare(lower_chain, upper_chain, layers[index])
             differences += [layer] if layer is not None else []
         return differences
 
     async def compare(
-        self, below: ChainId | None, name: ChainId | None, layer: OwnedLayer | None
-    ) -> OwnedLayer | None:
+        self, lower_chain: ChainId | None, upper_chain: ChainId | None, layer: ImageLayer | None
+    ) -> ImageLayer | None:
         """Return a layer with the differences between two file systems, or None if there are none.
 
         `layer` is the upper one's only additional layer, if it has just one; it is reused if it
         equals the difference.
         """
         async with (
-            self.parts.workspaces.readable_chain(below) as was,
-            self.parts.workspaces.readable_chain(name) as now,
+            self.tools.workspaces.readable_chain(lower_chain) as lower,
+            self.tools.workspaces.readable_chain(upper_chain) as upper,
         ):
-            changed = None
-            if layer is not None and name is not None:
-                changed = self.parts.workspaces.snapshots.upper(name)
-            difference = TreeDifference(was.root, now.root, changed)
-            await self.parts.workers.run(difference.find)
+            layer_path = None
+            if layer is not None and upper_chain is not None:
+                layer_path = self.tools.workspaces.snapshots.upper(upper_chain)
+            difference = TreeDifference(lower.root, upper.root, layer_path)
+            await self.tools.workers.run(difference.compare)
             if layer is not None and difference.is_whole_layer:
                 return layer
-            async with self.parts.workspaces.stacked(ImageState()) as work:
-                await self.parts.workers.run(difference.write, work.path)
-                made = await work.commit()
-        if made is None:
+            async with self.tools.workspaces.stacked(ImageState()) as work:
+                await self.tools.workers.run(difference.write, work.path)
+                new_layer = await work.commit()
+        if new_layer is None:
             return None
-        told = layer.told if layer is not None else History(created_by=self.record.command[0])
-        return OwnedLayer(made.diff_id, made.blob, told)
+        history_entry = (
+            layer.told if layer is not None else History(created_by=self.record.command[0])
+        )
+        return ImageLayer(new_layer.diff_id, new_layer.blob, history_entry)
 
 
 class LlbMergeOp(LayerStacker):
@@ -100,10 +102,14 @@ class LlbMergeOp(LayerStacker):
 
     async def run(self, inputs: Sequence[VertexResult], emit: Emit) -> VertexResult:
         """Stack the layers of all input states into one image."""
-        layers: list[OwnedLayer] = []
+        layers: list[ImageLayer] = []
         for state in map(require_state, inputs):
-            own = list_layers(state)
-            layers += await self.apart(own, 0, compares=False) if layers else own
+            state_layers = list_layers(state)
+            layers += (
+                await self.make_relocatable(state_layers, 0, skip_unchanged=False)
+                if layers
+                else state_layers
+            )
         return await self.commit(layers)
 
 
@@ -120,9 +126,13 @@ class LlbDiffOp(LayerStacker):
         lower, upper = map(require_state, inputs)
         if lower.image is None and upper.image is not None:
             return upper
-        below = list_layers(lower)
-        above = list_layers(upper)
-        if [layer.diff_id for layer in above[: len(below)]] == [layer.diff_id for layer in below]:
-            return await self.commit(await self.apart(above, len(below), compares=True))
-        made = await self.compare(lower.chain_id, upper.chain_id, None)
-        return await self.commit([made] if made is not None else [])
+        lower_layers = list_layers(lower)
+        upper_layers = list_layers(upper)
+        if [layer.diff_id for layer in upper_layers[: len(lower_layers)]] == [
+            layer.diff_id for layer in lower_layers
+        ]:
+            return await self.commit(
+                await self.make_relocatable(upper_layers, len(lower_layers), skip_unchanged=True)
+            )
+        diff_layer = await self.compare(lower.chain_id, upper.chain_id, None)
+        return await self.commit([diff_layer] if diff_layer is not None else [])

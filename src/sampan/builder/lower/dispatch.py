@@ -5,7 +5,7 @@ from typing import Any
 
 from sampan.builder.dockerfile import instructions as kinds
 from sampan.builder.lower import files, metadata, process
-from sampan.builder.lower.stage import Lowering, SourceOf
+from sampan.builder.lower.stage import Lowering, SourceResolver
 from sampan.errors import InvalidArgument
 
 # Any: each function takes the one instruction type that is its key.
@@ -15,7 +15,7 @@ _LOWERERS: dict[type[kinds.Instruction], Callable[[Lowering, Any], None]] = {
     kinds.Entrypoint: process.lower_entrypoint,
     kinds.Env: metadata.lower_env,
     kinds.Expose: metadata.lower_expose,
-    kinds.HealthCheck: process.lower_health,
+    kinds.HealthCheck: process.lower_healthcheck,
     kinds.Label: metadata.lower_label,
     kinds.Maintainer: metadata.lower_maintainer,
     kinds.OnBuild: metadata.lower_onbuild,
@@ -27,15 +27,17 @@ _LOWERERS: dict[type[kinds.Instruction], Callable[[Lowering, Any], None]] = {
 }
 
 
-def lower(lowering: Lowering, instruction: kinds.Instruction, source_of: SourceOf) -> None:
+def lower(
+    lowering: Lowering, instruction: kinds.Instruction, resolve_source: SourceResolver
+) -> None:
     """Add the instruction's vertex. Raises InvalidArgument if its expanded words are wrong."""
     if isinstance(instruction, kinds.CopyInstruction):
-        files.lower_copy(lowering, instruction, source_of(instruction.from_stage))
+        files.lower_copy(lowering, instruction, resolve_source(instruction.from_stage))
         return
     if isinstance(instruction, kinds.RunInstruction):
-        process.lower_run(lowering, instruction, source_of)
+        process.lower_run(lowering, instruction, resolve_source)
         return
-    function = _LOWERERS.get(type(instruction))
-    if function is None:
+    lowerer = _LOWERERS.get(type(instruction))
+    if lowerer is None:
         raise InvalidArgument(f"{instruction.text.split()[0]} isn't allowed here")
-    function(lowering, instruction)
+    lowerer(lowering, instruction)

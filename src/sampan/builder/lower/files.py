@@ -18,15 +18,15 @@ def lower_copy(lowering: Lowering, instruction: kinds.CopyInstruction, source: V
     )
     inline = []
     for heredoc in instruction.heredocs:
-        body = lowering.expand_body(heredoc.body) if heredoc.expand else heredoc.body
+        body = lowering.expand_heredoc(heredoc.body) if heredoc.expand else heredoc.body
         inline.append((heredoc.name, body.encode("utf-8", "surrogateescape")))
     chown = lowering.expand(instruction.chown)
     chmod = lowering.expand(instruction.chmod)
-    note = f"{instruction.keyword} "
-    note += f"--chown={chown} " if chown else ""
-    note += f"--chmod={chmod} " if chmod else ""
+    history_prefix = f"{instruction.keyword} "
+    history_prefix += f"--chown={chown} " if chown else ""
+    history_prefix += f"--chmod={chmod} " if chmod else ""
     origin = [f"--from={instruction.from_stage}"] if instruction.from_stage else []
-    transfer = CopyPlan(
+    plan = CopyPlan(
         keyword=instruction.keyword,
         wanted=CopySources(
             sources=tuple(
@@ -45,23 +45,23 @@ def lower_copy(lowering: Lowering, instruction: kinds.CopyInstruction, source: V
         parents=instruction.parents,
         excludes=tuple(lowering.expand(pattern) for pattern in instruction.excludes),
         linked=instruction.link,
-        note=note,
+        note=history_prefix,
         written_sources=hide_credentials(" ".join([*origin, *instruction.sources])),
     )
-    op = CopyOp(transfer, lowering.record(*lowering.shell), lowering.parts)
-    lowering.add(op, source)
+    op = CopyOp(plan, lowering.make_record(*lowering.shell), lowering.tools)
+    lowering.add_step(op, source)
 
 
 def resolve_destination(text: str, workdir: str) -> str:
     """Return the absolute, clean destination, which ends in "/" if it means a directory."""
-    is_folder = text.endswith(("/", "/.")) or text in {".", ""}
+    is_directory = text.endswith(("/", "/.")) or text in {".", ""}
     cleaned = resolve_path(workdir, text)
-    return cleaned + "/" if is_folder and not cleaned.endswith("/") else cleaned
+    return cleaned + "/" if is_directory and not cleaned.endswith("/") else cleaned
 
 
 def lower_workdir(lowering: Lowering, instruction: kinds.Workdir) -> None:
     """Add a WORKDIR step to the stage: set the working directory and create it."""
     path = resolve_path(lowering.config.WorkingDir, lowering.expand(instruction.path))
-    lowering.change(WorkingDir=path)
-    record = lowering.record(*lowering.shell, f"#(nop) WORKDIR {path}")
-    lowering.add(ConfigOp(record, lowering.parts, workdir=path))
+    lowering.update_config(WorkingDir=path)
+    record = lowering.make_record(*lowering.shell, f"#(nop) WORKDIR {path}")
+    lowering.add_step(ConfigOp(record, lowering.tools, workdir=path))

@@ -29,7 +29,7 @@ def lower_arg(lowering: Lowering, instruction: kinds.Arg) -> None:
         value = None if default is None else lowering.expand(default)
         lowering.scope.declare(name, value)
         texts.append(name if value is None else f"{name}={value}")
-    lowering.nop(f"ARG {' '.join(texts)}")
+    lowering.add_config_step(f"ARG {' '.join(texts)}")
 
 
 def lower_env(lowering: Lowering, instruction: kinds.Env) -> None:
@@ -39,8 +39,8 @@ def lower_env(lowering: Lowering, instruction: kinds.Env) -> None:
     variables.update(pairs)
     for name, _ in pairs:
         lowering.scope.values.pop(name, None)  # ENV overrides an earlier ARG
-    lowering.change(Env=format_environment(variables))
-    lowering.nop("ENV " + " ".join(f"{name}={value}" for name, value in pairs))
+    lowering.update_config(Env=format_environment(variables))
+    lowering.add_config_step("ENV " + " ".join(f"{name}={value}" for name, value in pairs))
 
 
 def lower_label(lowering: Lowering, instruction: kinds.Label) -> None:
@@ -48,14 +48,14 @@ def lower_label(lowering: Lowering, instruction: kinds.Label) -> None:
     pairs = instruction.pairs
     if not instruction.literal:
         pairs = tuple((lowering.expand(name), lowering.expand(value)) for name, value in pairs)
-    lowering.change(Labels={**(lowering.config.Labels or {}), **dict(pairs)})
-    lowering.nop("LABEL " + " ".join(f"{name}={value}" for name, value in pairs))
+    lowering.update_config(Labels={**(lowering.config.Labels or {}), **dict(pairs)})
+    lowering.add_config_step("LABEL " + " ".join(f"{name}={value}" for name, value in pairs))
 
 
 def lower_maintainer(lowering: Lowering, instruction: kinds.Maintainer) -> None:
     """Add a MAINTAINER step to the stage, setting the image's author."""
     lowering.author = instruction.author  # as written: not expanded or unquoted
-    lowering.nop(f"MAINTAINER {lowering.author}")
+    lowering.add_config_step(f"MAINTAINER {lowering.author}")
 
 
 def lower_expose(lowering: Lowering, instruction: kinds.Expose) -> None:
@@ -63,7 +63,7 @@ def lower_expose(lowering: Lowering, instruction: kinds.Expose) -> None:
     words = [word for text in instruction.ports for word in lowering.expand_words(text)]
     ports = dict(lowering.config.ExposedPorts or {})
     ports.update({port: {} for word in words for port in parse_ports(word)})
-    lowering.nop(f"EXPOSE {' '.join(sorted(words))}", ExposedPorts=ports)
+    lowering.add_config_step(f"EXPOSE {' '.join(sorted(words))}", ExposedPorts=ports)
 
 
 def parse_ports(text: str) -> list[str]:
@@ -87,23 +87,23 @@ def lower_volume(lowering: Lowering, instruction: kinds.VolumeInstruction) -> No
         raise InvalidArgument("VOLUME specified can not be an empty string")
     volumes = dict(lowering.config.Volumes or {})
     volumes.update({path: {} for path in paths})
-    lowering.nop(f"VOLUME [{' '.join(paths)}]", Volumes=volumes)
+    lowering.add_config_step(f"VOLUME [{' '.join(paths)}]", Volumes=volumes)
 
 
 def lower_user(lowering: Lowering, instruction: kinds.UserInstruction) -> None:
     """Add a USER step to the stage, setting the user in the image config."""
     user = lowering.expand(instruction.user)
-    lowering.nop(f"USER {user}", User=user)
+    lowering.add_config_step(f"USER {user}", User=user)
 
 
 def lower_stop_signal(lowering: Lowering, instruction: kinds.StopSignal) -> None:
     """Add a STOPSIGNAL step to the stage, setting the signal in the image config."""
     signal = lowering.expand(instruction.signal)
     parse_signal(signal)
-    lowering.nop(f"STOPSIGNAL {signal}", StopSignal=signal)
+    lowering.add_config_step(f"STOPSIGNAL {signal}", StopSignal=signal)
 
 
 def lower_onbuild(lowering: Lowering, instruction: kinds.OnBuild) -> None:
     """Add an ONBUILD step to the stage, appending its trigger to the image config."""
-    lowering.change(OnBuild=[*(lowering.config.OnBuild or ()), instruction.expression])
-    lowering.nop(f"ONBUILD {instruction.expression}")
+    lowering.update_config(OnBuild=[*(lowering.config.OnBuild or ()), instruction.expression])
+    lowering.add_config_step(f"ONBUILD {instruction.expression}")

@@ -6,12 +6,12 @@ from sampan.builder.dockerfile import instructions as kinds
 from sampan.builder.dockerfile.lexer import Heredoc
 from sampan.builder.dockerfile.run_mounts import MountKind, resolve_mount
 from sampan.builder.entitlements import DEVICE, NotEntitled, check_step
-from sampan.builder.executor import OwnSettings
+from sampan.builder.executor import StepOverrides
 from sampan.builder.graph import Vertex
 from sampan.builder.lower.stage import (
     HOSTNAME_ARGUMENT,
     Lowering,
-    SourceOf,
+    SourceResolver,
     format_go_list,
     quote_like_go,
     resolve_path,
@@ -22,76 +22,82 @@ from sampan.errors import InvalidArgument, Unsupported
 from sampan.lib.go.goduration import format_duration
 from sampan.oci.image_config import HealthSpec
 
-_SCRIPTS = "/dev/pipes"  # the same path as in BuildKit
+_SCRIPT_DIR = "/dev/pipes"  # the same path as in BuildKit
 
 
-def lower_run(lowering: Lowering, instruction: kinds.RunInstruction, source_of: SourceOf) -> None:
+def lower_run(
+    lowering: Lowering, instruction: kinds.RunInstruction, resolve_source: SourceResolver
+) -> None:
     """Add a RUN step to the stage; `resolve_source` finds the sources of its mounts."""
-    insecure = _check_allowed(lowering, instruction)
-    mounts, sources = _plan_mounts(lowering, instruction, source_of)
+    insecure = _check_entitlements(lowering, instruction)
+    mounts, sources = _plan_mounts(lowering, instruction, resolve_source)
     argv = _make_argv(lowering, instruction)
     script = _find_script(instruction)
-    shown = tuple(argv) if script is None else (f"<<{script.name}\n{script.body}{script.name}",)
+    history_command = (
+        tuple(argv) if script is None else (f"<<{script.name}\n{script.body}{script.name}",)
+    )
     if arguments := sorted(lowering.scope.values.items()):
-        told = [f"{name}={value}" for name, value in arguments]
-        shown = (f"|{len(told)}", *told, *shown)
+        assignments = [f"{name}={value}" for name, value in arguments]
+        history_command = (f"|{len(assignments)}", *assignments, *history_command)
     program = Program(
         argv=tuple(argv),
         script="" if script is None else script.body,
         env=lowering.variables(),
-        unkeyed_env=lowering.scope.proxies(),
+        unkeyed_env=lowering.scope.list_proxies(),
         cwd=lowering.config.WorkingDir or "/",
         user=lowering.config.User,
-        network_mode=lowering.parts.network_mode,
-        hostname=lowering.parts.hostname,
+        network_mode=lowering.tools.network_mode,
+        hostname=lowering.tools.hostname,
         keyed_hostname=lowering.scope.globals.given.get(HOSTNAME_ARGUMENT) or "",
         network="" if instruction.network == "default" else instruction.network,
         mounts=mounts,
-        own=OwnSettings(privileged=True) if insecure else None,
+        own=StepOverrides(privileged=True) if insecure else None,
         keyed_own={"security": "insecure"} if insecure else {},
     )
-    lowering.add(RunOp(program, lowering.record(*shown), lowering.parts), *sources)
+    lowering.add_step(
+        RunOp(program, lowering.make_record(*history_command), lowering.tools), *sources
+    )
 
 
-def _check_allowed(lowering: Lowering, instruction: kinds.RunInstruction) -> bool:
+def _check_entitlements(lowering: Lowering, instruction: kinds.RunInstruction) -> bool:
     """Check the step's entitlements, and return whether it is privileged.
 
     Raises NotEntitled, Unsupported.
     """
-    parts = lowering.parts
+    tools = lowering.tools
     insecure = instruction.security == "insecure"
-    wants_host = instruction.network == "host" and parts.network_mode != "host"
-    check_step(parts.entitlements, host_network=wants_host, insecure=insecure)
+    wants_host = instruction.network == "host" and tools.network_mode != "host"
+    check_step(tools.entitlements, host_network=wants_host, insecure=insecure)
     if instruction.devices:
-        if any(entitlement.partition("=")[0] == DEVICE for entitlement in parts.entitlements):
+        if any(entitlement.partition("=")[0] == DEVICE for entitlement in tools.entitlements):
             raise Unsupported("RUN --device is not supported by this engine")
         raise NotEntitled(DEVICE)
     return insecure
 
 
 def _plan_mounts(
-    lowering: Lowering, instruction: kinds.RunInstruction, source_of: SourceOf
+    lowering: Lowering, instruction: kinds.RunInstruction, resolve_source: SourceResolver
 ) -> tuple[tuple[PlannedMount, ...], tuple[Vertex, ...]]:
     """Return a RUN's mounts and the vertices that they read, which follow the state as inputs."""
     planned: list[PlannedMount] = []
     sources: list[Vertex] = []
-    agents = 0
+    agent_count = 0
     for fields in instruction.mounts:
         mount = resolve_mount(fields, lowering.expand)
         if mount.kind is MountKind.SSH:
-            target = mount.target or f"/run/buildkit/ssh_agent.{agents}"
+            target = mount.target or f"/run/buildkit/ssh_agent.{agent_count}"
             mount = replace(mount, target=target)
-            agents = agents + 1
+            agent_count = agent_count + 1
         if mount.target:
             target = resolve_path(lowering.config.WorkingDir, mount.target)
             if target == "/":
                 raise InvalidArgument(f'invalid mount target "{mount.target}"')
             mount = replace(mount, target=target)
-        number = 0
+        input_index = 0
         if mount.kind is MountKind.BIND or (mount.kind is MountKind.CACHE and mount.source_name):
-            sources.append(source_of(mount.source_name))
-            number = len(sources)
-        planned.append(PlannedMount(mount, number))
+            sources.append(resolve_source(mount.source_name))
+            input_index = len(sources)
+        planned.append(PlannedMount(mount, input_index))
     return tuple(planned), tuple(sources)
 
 
@@ -104,7 +110,7 @@ def _make_argv(lowering: Lowering, instruction: kinds.RunInstruction) -> list[st
         return list(argv)
     script = _find_script(instruction)
     if script is not None:
-        return [f"{_SCRIPTS}/{script.name.replace('/', '_')}"]
+        return [f"{_SCRIPT_DIR}/{script.name.replace('/', '_')}"]
     text = instruction.command.words[0]
     first = instruction.heredocs[0]
     if len(instruction.heredocs) == 1 and text == first.word:
@@ -127,16 +133,16 @@ def _find_script(instruction: kinds.RunInstruction) -> Heredoc | None:
 def lower_cmd(lowering: Lowering, instruction: kinds.Cmd) -> None:
     """Add a CMD step to the stage, setting the default command in the image config."""
     argv = _make_stored_argv(lowering, instruction.command)
-    lowering.cmd_set = True
-    lowering.nop(f"CMD {format_go_list(argv or [])}", Cmd=argv)
+    lowering.is_cmd_set = True
+    lowering.add_config_step(f"CMD {format_go_list(argv or [])}", Cmd=argv)
 
 
 def lower_entrypoint(lowering: Lowering, instruction: kinds.Entrypoint) -> None:
     """Add the vertex of an ENTRYPOINT, and drop a CMD that came from the base image."""
     argv = _make_stored_argv(lowering, instruction.command)
-    if not lowering.cmd_set:
-        lowering.change(Cmd=None)
-    lowering.nop(f"ENTRYPOINT {format_go_list(argv or [])}", Entrypoint=argv)
+    if not lowering.is_cmd_set:
+        lowering.update_config(Cmd=None)
+    lowering.add_config_step(f"ENTRYPOINT {format_go_list(argv or [])}", Entrypoint=argv)
 
 
 def _make_stored_argv(lowering: Lowering, command: kinds.ProgramLine) -> list[str] | None:
@@ -147,17 +153,17 @@ def _make_stored_argv(lowering: Lowering, command: kinds.ProgramLine) -> list[st
 def lower_shell(lowering: Lowering, instruction: kinds.Shell) -> None:
     """Add a SHELL step to the stage, setting the shell in the image config."""
     words = [lowering.expand(word) for word in instruction.words]
-    lowering.nop(f"SHELL [{' '.join(words)}]", Shell=words)
+    lowering.add_config_step(f"SHELL [{' '.join(words)}]", Shell=words)
 
 
-def lower_health(lowering: Lowering, instruction: kinds.HealthCheck) -> None:
+def lower_healthcheck(lowering: Lowering, instruction: kinds.HealthCheck) -> None:
     """Add a HEALTHCHECK step to the stage, setting the check in the image config."""
     previous = lowering.config.Healthcheck
     notice = ""
     if previous is not None and previous.Test and previous.Test[0] != "NONE":
         notice = f"Note: overriding previous HEALTHCHECK: [{' '.join(previous.Test)}]\n"
     spec = make_health_spec(instruction)
-    lowering.nop(f"HEALTHCHECK {_format_health(spec)}", notice=notice, Healthcheck=spec)
+    lowering.add_config_step(f"HEALTHCHECK {_format_health(spec)}", notice=notice, Healthcheck=spec)
 
 
 def _format_health(spec: HealthSpec) -> str:
@@ -165,8 +171,8 @@ def _format_health(spec: HealthSpec) -> str:
     durations = (spec.Interval, spec.Timeout, spec.StartPeriod, spec.StartInterval)
     times = " ".join(quote_like_go(format_duration(duration)) for duration in durations)
     retries = chr(spec.Retries)
-    shown = retries if 0x20 <= spec.Retries < 0x7F else f"\\x{spec.Retries:02x}"
-    return f"&{{{format_go_list(spec.Test or [])} {times} '{shown}'}}"
+    retries_literal = retries if 0x20 <= spec.Retries < 0x7F else f"\\x{spec.Retries:02x}"
+    return f"&{{{format_go_list(spec.Test or [])} {times} '{retries_literal}'}}"
 
 
 def make_health_spec(instruction: kinds.HealthCheck) -> HealthSpec:

@@ -16,7 +16,7 @@ from sampan.builder.dockerfile.instructions import Arg
 from sampan.builder.dockerfile.stages import Dockerfile
 from sampan.oci.platform import Platform
 
-PROXIES = frozenset(
+PROXY_VARIABLES = frozenset(
     name
     for upper in ("HTTP_PROXY", "HTTPS_PROXY", "FTP_PROXY", "NO_PROXY", "ALL_PROXY")
     for name in (upper, upper.lower())
@@ -24,7 +24,7 @@ PROXIES = frozenset(
 
 
 # Arguments to the builder itself.
-_CONTROL = frozenset(
+_BUILDER_ARGUMENTS = frozenset(
     {
         *("BUILDKIT_CACHE_MOUNT_NS", "BUILDKIT_CONTEXT_KEEP_GIT_DIR", "BUILDKIT_DOCKERFILE_CHECK"),
         *("BUILDKIT_INLINE_CACHE", "BUILDKIT_MULTI_PLATFORM", "BUILDKIT_SANDBOX_HOSTNAME"),
@@ -82,24 +82,26 @@ class StageScope(Struct):
         if value is not None:
             self.values[name] = value
 
-    def for_child(self) -> "StageScope":
+    def copy_for_child(self) -> "StageScope":
         """Return a copy for a stage that is based on this one."""
         return StageScope(self.globals, dict(self.values), set(self.declared))
 
-    def proxies(self) -> dict[str, str]:
+    def list_proxies(self) -> dict[str, str]:
         """Return the proxy variables that the client gave and no ARG declares."""
         return {
             name: value
             for name, value in self.globals.given.items()
-            if name in PROXIES and name not in self.declared and value is not None
+            if name in PROXY_VARIABLES and name not in self.declared and value is not None
         }
 
 
-def list_unused_arguments(dockerfile: Dockerfile, given: Mapping[str, str | None]) -> list[str]:
+def list_unused_arguments(
+    dockerfile: Dockerfile, build_args: Mapping[str, str | None]
+) -> list[str]:
     """Return the client's build arguments that no ARG of the file declares."""
     declared = {name for arg in dockerfile.global_args for name, _ in arg.names}
     for stage in dockerfile.stages:
         for instruction in stage.instructions:
             if isinstance(instruction, Arg):
                 declared |= {name for name, _ in instruction.names}
-    return sorted(set(given) - declared - PROXIES - _CONTROL)
+    return sorted(set(build_args) - declared - PROXY_VARIABLES - _BUILDER_ARGUMENTS)

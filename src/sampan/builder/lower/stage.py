@@ -9,7 +9,7 @@ from collections.abc import Callable, Mapping
 
 import msgspec
 
-from sampan.builder.dockerfile.expand import WatchedVariables, expand, expand_body, expand_words
+from sampan.builder.dockerfile.expand import WatchedVariables, expand, expand_heredoc, expand_words
 from sampan.builder.exporters import StepRecord
 from sampan.builder.graph import Operation, Vertex
 from sampan.builder.lower.scope import StageScope
@@ -19,7 +19,7 @@ from sampan.builder.progress import StepStarted
 from sampan.oci.image_config import ImageRunConfig, ImageSpec
 
 # Returns the vertex of a stage, named context or image by name; "" is the build context.
-SourceOf = Callable[[str], Vertex]
+SourceResolver = Callable[[str], Vertex]
 
 HOSTNAME_ARGUMENT = "BUILDKIT_SANDBOX_HOSTNAME"
 DEFAULT_SHELL = ("/bin/sh", "-c")
@@ -29,18 +29,19 @@ DEFAULT_PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 class Lowering:
     """Turns one stage's instructions into a chain of vertices; `last` is its end so far."""
 
-    def __init__(self, base: Vertex, spec: ImageSpec, scope: StageScope, parts: StepTools) -> None:
+    def __init__(self, base: Vertex, spec: ImageSpec, scope: StageScope, tools: StepTools) -> None:
         self.last = base
         self.chain: list[Vertex] = []
         variables = parse_environment(spec.config)
         variables.setdefault("PATH", DEFAULT_PATH)
         self.config = spec.config
-        self.change(Env=format_environment(variables), OnBuild=None)  # the base's triggers run now
+        # The base's triggers run now.
+        self.update_config(Env=format_environment(variables), OnBuild=None)
         self.author = spec.author
         self.scope = scope
-        self.parts = parts
+        self.tools = tools
         self.escape = scope.globals.escape
-        self.cmd_set = False
+        self.is_cmd_set = False
         self._undefined: dict[str, str] = {}
         self.label: StepStarted | None = None
         self.shows_result = True
@@ -63,9 +64,9 @@ class Lowering:
         """Substitute the stage's variables in a word, and split it at unquoted whitespace."""
         return expand_words(word, self.variables(), self.escape)
 
-    def expand_body(self, text: str) -> str:
+    def expand_heredoc(self, text: str) -> str:
         """Substitute the stage's variables in a heredoc's body, and record undefined names."""
-        return expand_body(text, self._watch_variables(), self.escape)
+        return expand_heredoc(text, self._watch_variables(), self.escape)
 
     def take_undefined(self) -> list[tuple[str, str]]:
         """Return the undeclared names that were expanded since the last call, each with a hint."""
@@ -78,26 +79,28 @@ class Lowering:
 
     # --- what instructions write ------------------------------------------------------------
 
-    def change(self, **fields: object) -> None:
+    def update_config(self, **fields: object) -> None:
         """Set fields of the configuration."""
         self.config = msgspec.structs.replace(self.config, **fields)
 
-    def record(self, *command: str) -> StepRecord:
+    def make_record(self, *command: str) -> StepRecord:
         """Return a step's record with the current config."""
         return StepRecord(
             command=command,
             config=self.config,
             author=self.author,
-            platform=self.parts.platform,
-            epoch_ns=self.parts.workspaces.epoch_ns,
+            platform=self.tools.platform,
+            epoch_ns=self.tools.workspaces.epoch_ns,
         )
 
-    def nop(self, text: str, *, notice: str = "", **fields: object) -> None:
+    def add_config_step(self, text: str, *, notice: str = "", **fields: object) -> None:
         """Add a step that only sets `fields` of the configuration; `text` is for the history."""
-        self.change(**fields)
-        self.add(ConfigOp(self.record(*self.shell, "#(nop) ", text), self.parts, notice=notice))
+        self.update_config(**fields)
+        self.add_step(
+            ConfigOp(self.make_record(*self.shell, "#(nop) ", text), self.tools, notice=notice)
+        )
 
-    def add(self, op: Operation, *sources: Vertex) -> None:
+    def add_step(self, op: Operation, *sources: Vertex) -> None:
         """Append a step to the chain; its inputs are the previous step and `sources`."""
         self.last = Vertex(op, (self.last, *sources), self.label, self.shows_result)
         self.chain.append(self.last)
@@ -118,17 +121,17 @@ def format_environment(variables: Mapping[str, str]) -> list[str]:
 
 def quote_like_go(text: str) -> str:
     """Quote a string as Go's %q does."""
-    out = ""
+    quoted = ""
     for char in text:
         if char in _GO_ESCAPES:
-            out += "\\" + _GO_ESCAPES[char]
+            quoted += "\\" + _GO_ESCAPES[char]
         elif char.isprintable():
-            out += char
+            quoted += char
         elif ord(char) < 0x80:
-            out += f"\\x{ord(char):02x}"
+            quoted += f"\\x{ord(char):02x}"
         else:
-            out += f"\\u{ord(char):04x}" if ord(char) < 0x10000 else f"\\U{ord(char):08x}"
-    return f'"{out}"'
+            quoted += f"\\u{ord(char):04x}" if ord(char) < 0x10000 else f"\\U{ord(char):08x}"
+    return f'"{quoted}"'
 
 
 _GO_ESCAPES = dict(zip('\a\b\f\n\r\t\v"\\', 'abfnrtv"\\', strict=True))

@@ -27,36 +27,38 @@ class ConfigOp(Collaborator):
     """
 
     record: StepRecord
-    parts: StepTools
+    tools: StepTools
     notice: str = ""
     workdir: str = ""
 
     async def key(self, inputs: Sequence[VertexResult]) -> CacheKey | None:
         """Compute the cache key from the parent state and the new image config."""
-        kind, own = ("workdir", {"path": self.workdir}) if self.workdir else ("config", {})
-        key = make_cache_key(kind, inputs[0].identity, **(own | msgspec.to_builtins(self.record)))
+        kind, extra = ("workdir", {"path": self.workdir}) if self.workdir else ("config", {})
+        key = make_cache_key(kind, inputs[0].identity, **(extra | msgspec.to_builtins(self.record)))
         return replace(key, record=self.record)
 
     async def run(self, inputs: Sequence[VertexResult], emit: Emit) -> VertexResult:
         """Commit an image with the new config."""
         state = require_state(inputs[0])
         layer = None
-        parts = self.parts
+        tools = self.tools
         if self.notice:
             emit(progress.UserNotice(self.notice))
         # The classic builder makes a container even for these, and clients expect its lines.
-        container = random_id()
-        emit(progress.Running(container))
+        container_id = random_id()
+        emit(progress.Running(container_id))
         if self.workdir:
-            async with parts.workspaces.writable(state) as work:
-                await parts.workers.run(_make, work.path, self.workdir, self.record.config.User)
+            async with tools.workspaces.writable(state) as work:
+                await tools.workers.run(
+                    _create_workdir, work.path, self.workdir, self.record.config.User
+                )
                 layer = await work.commit()
-        result = await parts.commit(state, layer, self.record)
-        emit(progress.RunEnded(container))
+        result = await tools.commit(state, layer, self.record)
+        emit(progress.RunEnded(container_id))
         return result
 
 
-def _make(root: Path, path: str, user: str) -> None:
+def _create_workdir(root: Path, path: str, user: str) -> None:
     """Create the directory `path` below `root`, owned by `user` or, if unknown, root."""
     try:
         owner = resolve_owner(root, user) if user else (0, 0)

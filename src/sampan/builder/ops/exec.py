@@ -16,9 +16,9 @@ from msgspec.structs import replace
 from sampan.builder import progress
 from sampan.builder.cache.keys import CacheKey, make_cache_key
 from sampan.builder.dockerfile.run_mounts import MountKind
-from sampan.builder.executor import ExecStep, OwnSettings, StepMount
+from sampan.builder.executor import ExecStep, StepMount, StepOverrides
 from sampan.builder.exporters import StepRecord
-from sampan.builder.files.selection import Selected, hash_selection
+from sampan.builder.files.selection import SelectedSource, hash_selection
 from sampan.builder.files.trees import FileTree
 from sampan.builder.ops.tools import StepTools
 from sampan.builder.progress import Emit
@@ -32,7 +32,7 @@ from sampan.linux.beneath import make_dirs_beneath
 from sampan.runtime.emulation import explain_unrunnable
 from sampan.store.snapshots import SnapshotKey
 
-ROOT = -1  # the number of the root among a step's results
+ROOT_OUTPUT = -1  # the number of the root among a step's results
 
 
 class Program(Struct, frozen=True, kw_only=True):
@@ -53,7 +53,7 @@ class Program(Struct, frozen=True, kw_only=True):
     network: str = ""  # per-step override: "none" or "host"
     mounts: tuple[PlannedMount, ...] = ()
     script: str = ""
-    own: OwnSettings | None = None
+    own: StepOverrides | None = None
     keyed_own: Mapping[str, object] = field(default_factory=dict)  # the part of `own` in the key
     exit_codes: frozenset[int] = frozenset({0})  # codes that count as success
 
@@ -78,31 +78,33 @@ class RunFailed(Internal):
     `failed_step` has the snapshots that are retained for debugging, if any (see Workspaces).
     """
 
-    def __init__(self, argv: Sequence[str], code: int, left: FailedStep | None = None) -> None:
+    def __init__(
+        self, argv: Sequence[str], code: int, failed_step: FailedStep | None = None
+    ) -> None:
         super().__init__(f"The command '{' '.join(argv)}' returned a non-zero code: {code}")
         self.argv = tuple(argv)
         self.code = code
-        self.left = left
+        self.failed_step = failed_step
 
 
 class RunOp(Collaborator):
     program: Program
     record: StepRecord
-    parts: StepTools
+    tools: StepTools
 
     async def key(self, inputs: Sequence[VertexResult]) -> CacheKey | None:
         """Compute a RUN step's cache key from its parent, command, settings and mounts."""
         program = self.program
         files: dict[str, str] = {}
-        mounted = [await self._hash_mount(mount, inputs, files) for mount in program.mounts]
-        own: dict[str, object] = {"mounts": mounted} if mounted else {}
+        mount_keys = [await self._hash_mount(mount, inputs, files) for mount in program.mounts]
+        extra: dict[str, object] = {"mounts": mount_keys} if mount_keys else {}
         if program.network:
-            own["step_network"] = program.network
+            extra["step_network"] = program.network
         if program.keyed_hostname:
-            own["hostname"] = program.keyed_hostname
-        own |= program.keyed_own
+            extra["hostname"] = program.keyed_hostname
+        extra |= program.keyed_own
         if program.exit_codes != {0}:
-            own["exit_codes"] = sorted(program.exit_codes)
+            extra["exit_codes"] = sorted(program.exit_codes)
         key = make_cache_key(
             "exec",
             inputs[0].identity,
@@ -112,113 +114,117 @@ class RunOp(Collaborator):
             cwd=program.cwd,
             user=program.user,
             network=program.network_mode,
-            **(msgspec.to_builtins(self.record) | own),
+            **(msgspec.to_builtins(self.record) | extra),
         )
-        return key if own else replace(key, record=self.record)
+        return key if extra else replace(key, record=self.record)
 
     async def _hash_mount(
         self, planned: PlannedMount, inputs: Sequence[VertexResult], files: dict[str, str]
     ) -> list[object]:
         """Return a mount's part of the cache key; add the hashes of bound files to `files`."""
         mount = planned.mount
-        known: list[object] = [mount.kind, mount.target, mount.readonly, mount.size_bytes]
+        common: list[object] = [mount.kind, mount.target, mount.readonly, mount.size_bytes]
         if mount.kind in {MountKind.SECRET, MountKind.SSH}:
-            return [*known, mount.id, mount.env, mount.required]
+            return [*common, mount.id, mount.env, mount.required]
         if not planned.source:
-            return [*known, mount.source]
+            return [*common, mount.source]
         source = inputs[planned.source]
         if isinstance(source, SourceFiles):
-            hashed = await self.parts.workers.run(_hash_source, source.tree, mount.source, files)
-            return [*known, hashed]
+            content_hash = await self.tools.workers.run(
+                _hash_source, source.tree, mount.source, files
+            )
+            return [*common, content_hash]
         if planned.output is not None:  # the rest of its files are in the result, too
-            return [*known, mount.source, source.identity]
+            return [*common, mount.source, source.identity]
         if not mount.source.strip("/"):
-            return [*known, source.identity]
-        async with self.parts.workspaces.readable(require_state(source)) as tree:
-            return [*known, await self.parts.workers.run(_hash_source, tree, mount.source, files)]
+            return [*common, source.identity]
+        async with self.tools.workspaces.readable(require_state(source)) as tree:
+            return [*common, await self.tools.workers.run(_hash_source, tree, mount.source, files)]
 
     async def run(self, inputs: Sequence[VertexResult], emit: Emit) -> VertexResult:
         """Run the step's program and return the resulting root file system state."""
-        return (await self.perform(inputs, emit))[ROOT]
+        return (await self.execute(inputs, emit))[ROOT_OUTPUT]
 
-    async def perform(self, inputs: Sequence[VertexResult], emit: Emit) -> Mapping[int, ImageState]:
+    async def execute(self, inputs: Sequence[VertexResult], emit: Emit) -> Mapping[int, ImageState]:
         """Run the process, and commit and return the root and output mounts by output number.
 
         Raises RunFailed for an exit code not in `exit_codes`.
         """
         state = require_state(inputs[0])
-        container = random_id()
-        emit(progress.Running(container))
+        container_id = random_id()
+        emit(progress.Running(container_id))
         program = self.program
         async with (
-            self.parts.step_mounts.prepared(program.mounts, inputs) as ready,
-            self.parts.workspaces.writable(state, runs=True) as work,
+            self.tools.step_mounts.prepare(program.mounts, inputs) as ready,
+            self.tools.workspaces.writable(state, as_rootfs=True) as work,
         ):
             step = ExecStep(
-                id=container,
+                id=container_id,
                 rootfs=work.path,
                 argv=program.argv,
                 env={**program.unkeyed_env, **program.env, **ready.env},
                 cwd=program.cwd,
                 user=program.user,
-                mounts=(*ready.mounts, *await self.parts.workers.run(self._lay_script)),
+                mounts=(*ready.mounts, *await self.tools.workers.run(self._write_script)),
                 network=program.network,
                 hostname=program.hostname,
                 own=program.own,
             )
-            await self.parts.workers.run(_make_volumes, work, self.record.config.Volumes or {})
-            await self.parts.workers.run(make_mount_points, work, step.mounts)
-            code = await self.parts.session.run(step, partial(_pass_output, emit))
+            await self.tools.workers.run(_make_volumes, work, self.record.config.Volumes or {})
+            await self.tools.workers.run(make_mount_points, work, step.mounts)
+            code = await self.tools.session.run(step, partial(_forward_output, emit))
             if code not in program.exit_codes:
-                await self._explain(state, emit)
-                left = await self._set_aside(inputs, work, ready)
-                raise RunFailed(program.argv, code, left)
-            results = {ROOT: await self.parts.commit(state, await work.commit(), self.record)}
-            for output, kept in ready.kept.items():
-                layer, results[output] = await kept.commit(), kept.state
-                if layer is not None or kept.state.image is None:
-                    results[output] = await self.parts.commit(kept.state, layer, self.record)
-        emit(progress.RunEnded(container))
+                await self._warn_if_unrunnable(state, emit)
+                failed_step = await self._preserve_snapshots(inputs, work, ready)
+                raise RunFailed(program.argv, code, failed_step)
+            results = {
+                ROOT_OUTPUT: await self.tools.commit(state, await work.commit(), self.record)
+            }
+            for output, workspace in ready.kept.items():
+                layer, results[output] = await workspace.commit(), workspace.state
+                if layer is not None or workspace.state.image is None:
+                    results[output] = await self.tools.commit(workspace.state, layer, self.record)
+        emit(progress.RunEnded(container_id))
         return results
 
-    async def _set_aside(
+    async def _preserve_snapshots(
         self, inputs: Sequence[VertexResult], work: Workspace, ready: ReadyMounts
     ) -> FailedStep | None:
         """Keep the failed program's snapshots for a debugger, if the build wants them."""
-        keep = self.parts.workspaces.keep
+        keep = self.tools.workspaces.keep
         if keep is None:
             return None
-        shown = {mount.target: mount.source for mount in ready.mounts}
+        source_by_target = {mount.target: mount.source for mount in ready.mounts}
         files = {}
         written = {}
-        for place, planned in enumerate(self.program.mounts):
-            source = shown.get(planned.mount.target)
+        for index, planned in enumerate(self.program.mounts):
+            source = source_by_target.get(planned.mount.target)
             if planned.mount.target in ready.written:
-                changed = ready.written[planned.mount.target]
-                keep(changed.key)
-                await self.parts.workers.run(changed.set_aside)
-                written[place] = changed.state, changed.key
+                workspace = ready.written[planned.mount.target]
+                keep(workspace.key)
+                await self.tools.workers.run(workspace.detach)
+                written[index] = workspace.state, workspace.key
             elif source is not None and isinstance(inputs[planned.source], SourceFiles):
-                files[place] = make_snapshot_key()
-                keep(files[place])
-                await self.parts.workers.run(self.parts.workspaces.adopt, files[place], source)
+                files[index] = make_snapshot_key()
+                keep(files[index])
+                await self.tools.workers.run(self.tools.workspaces.adopt, files[index], source)
         keep(work.key)
-        await self.parts.workers.run(work.set_aside)
+        await self.tools.workers.run(work.detach)
         return FailedStep(self.program, tuple(inputs), work.key, files, written)
 
-    async def _explain(self, state: ImageState, emit: Emit) -> None:
+    async def _warn_if_unrunnable(self, state: ImageState, emit: Emit) -> None:
         """Emit a notice if the host cannot run the image's platform."""
         if state.image is not None:
-            reason = await self.parts.workers.run(explain_unrunnable, state.image.spec.platform)
+            reason = await self.tools.workers.run(explain_unrunnable, state.image.spec.platform)
             if reason:
                 emit(progress.UserNotice(f"{reason}\n"))
 
-    def _lay_script(self) -> list[StepMount]:
+    def _write_script(self) -> list[StepMount]:
         """Write a here-document that is the program, and return its mount. Blocks."""
         program = self.program
         if not program.script:
             return []
-        path = self.parts.workspaces.make_directory("script-") / "script"
+        path = self.tools.workspaces.make_directory("script-") / "script"
         path.write_text(program.script, errors="surrogateescape")
         path.chmod(0o755)
         return [StepMount(target=program.argv[0], source=path, readonly=True)]
@@ -229,15 +235,17 @@ def _hash_source(tree: FileTree, path: str, files: dict[str, str]) -> str:
     source, _ = find_source(tree, path)
     entry = tree.find(source)
     assert entry is not None
-    return hash_selection([Selected(tree, source, "", entry)], files)
+    return hash_selection([SelectedSource(tree, source, "", entry)], files)
 
 
-def make_mount_points(work: Workspace, wanted: Sequence[StepMount]) -> None:
+def make_mount_points(work: Workspace, step_mounts: Sequence[StepMount]) -> None:
     """Make the missing mount points, outside the step's layer. Blocks.
 
     Raises InvalidArgument.
     """
-    points = [(mount.target, mount.source is None or mount.source.is_dir()) for mount in wanted]
+    points = [
+        (mount.target, mount.source is None or mount.source.is_dir()) for mount in step_mounts
+    ]
     try:
         work.add_mount_points(points)
     except (NotADirectoryError, IsADirectoryError, FileExistsError) as error:
@@ -248,12 +256,12 @@ def make_mount_points(work: Workspace, wanted: Sequence[StepMount]) -> None:
 
 def _make_volumes(work: Workspace, volumes: Iterable[str]) -> None:
     """Make the directories of declared volumes, as the classic builder does."""
-    with work.acting():
+    with work.acting_as_root():
         for path in sorted(volumes):
             make_dirs_beneath(work.path, path)
 
 
-async def _pass_output(emit: Emit, data: bytes, is_stderr: bool) -> None:
+async def _forward_output(emit: Emit, data: bytes, is_stderr: bool) -> None:
     """Emit a program's output as a progress event, then wait if the reader is behind."""
     emit(progress.ProgramOutput(data, is_stderr))
     await emit.ready()

@@ -55,7 +55,7 @@ class ImageSource(Uncached, Collaborator):
         return ImageState(image)
 
 
-class KnownState(Uncached, Collaborator):
+class ExistingState(Uncached, Collaborator):
     """Returns a state that exists already, or else the empty one of FROM scratch."""
 
     state: ImageState = field(default_factory=ImageState)
@@ -67,26 +67,26 @@ class KnownState(Uncached, Collaborator):
 class BuildContext(Protocol):
     """The build context, which may have to be fetched when a step first needs it."""
 
-    async def tree(self, *, whole: bool) -> FileTree:
+    async def tree(self, *, include_all: bool) -> FileTree:
         """Return the files; `include_all` adds those that no instruction names, for ONBUILD."""
         ...
 
 
-class GivenContext:
+class LocalBuildContext:
     """A build context that is already available locally."""
 
     def __init__(self, tree: FileTree) -> None:
         self._tree = tree
 
-    async def tree(self, *, whole: bool) -> FileTree:
-        """Return all of the context's files, regardless of `whole`."""
+    async def tree(self, *, include_all: bool) -> FileTree:
+        """Return all of the context's files, regardless of `include_all`."""
         return self._tree
 
 
 class ContextSource(Uncached):
-    def __init__(self, context: BuildContext, *, whole: bool) -> None:
+    def __init__(self, context: BuildContext, *, include_all: bool) -> None:
         self._context = context
-        self._whole = whole
+        self._include_all = include_all
 
     async def run(self, inputs: Sequence[VertexResult], emit: Emit) -> VertexResult:
-        return SourceFiles(await self._context.tree(whole=self._whole))
+        return SourceFiles(await self._context.tree(whole=self._include_all))

@@ -66,7 +66,7 @@ class LocalTree:
         except FileNotFoundError:
             return
         except PermissionError as error:
-            if folder and self._rules.excluded(folder):  # visited only for a `!` pattern
+            if folder and self._rules.is_excluded(folder):  # visited only for a `!` pattern
                 return
             raise UnreadableContext(os.path.join(self._root, folder)) from error
         for child in children:
@@ -74,7 +74,7 @@ class LocalTree:
             inside, leads = self._classify(path)
             if not (inside or leads):
                 continue
-            is_excluded = self._rules.excluded(path)
+            is_excluded = self._rules.is_excluded(path)
             is_directory = child.is_dir(follow_symlinks=False)
             if is_excluded and not (is_directory and self._rules.can_include_below(path)):
                 continue

@@ -33,7 +33,7 @@ class DirectorySink:
         self._folders: list[TarEntry] = []
         self._announced: set[str] = set()
 
-    def recall(self, _said: bytes) -> bool:
+    def reuse_cached(self, _said: bytes) -> bool:
         """Return False: this sink has no earlier copy of any announced file."""
         return False
 
@@ -51,12 +51,12 @@ class DirectorySink:
         finally:
             os.close(folder)
 
-    def data(self, index: int, chunk: bytes, /) -> None:
+    def write(self, index: int, chunk: bytes, /) -> None:
         """Append a chunk to the file with this index."""
         descriptor = self._open_file(index)
         write_all(descriptor, chunk)
 
-    def end(self, index: int) -> None:
+    def finish_file(self, index: int) -> None:
         """Set the mode and time of the file with this index, and close it."""
         descriptor = self._open_file(index)
         entry = self._files.pop(index)

@@ -58,12 +58,12 @@ class ServiceWatchRule(LightRecord, frozen=True):
         if relative is None:
             return True
         if relative != "." and (
-            IgnoreRules(patterns=list(self.rule.ignore)).excluded(relative)
-            or EPHEMERAL.excluded(relative)
+            IgnoreRules(patterns=list(self.rule.ignore)).is_excluded(relative)
+            or EPHEMERAL.is_excluded(relative)
         ):
             return True
         inside = _make_relative(path, self.context) if self.context else None
-        return inside is not None and inside != "." and self.context_ignore.excluded(inside)
+        return inside is not None and inside != "." and self.context_ignore.is_excluded(inside)
 
     def holds(self, path: Path) -> bool:
         """Return whether a change of this path triggers the rule."""
@@ -71,7 +71,7 @@ class ServiceWatchRule(LightRecord, frozen=True):
             return False
         relative = _make_relative(path, self.root) or "."
         include = self.rule.include
-        return not include or IgnoreRules(patterns=list(include)).excluded(relative)
+        return not include or IgnoreRules(patterns=list(include)).is_excluded(relative)
 
     def target(self, path: Path) -> str:
         """Return the file's path in a container."""

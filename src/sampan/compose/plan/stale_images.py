@@ -72,7 +72,7 @@ def _list_copied(text: str, target: str) -> list[str]:
     dockerfile = parse_dockerfile(text)
     bases = [stage.base.base for stage in dockerfile.stages]
     sources: list[str] = []
-    for stage in dockerfile.needed(dockerfile.up_to(target), bases):
+    for stage in dockerfile.list_required_stages(dockerfile.resolve_target(target), bases):
         for instruction in stage.instructions:
             if isinstance(instruction, CopyInstruction) and not instruction.from_stage:
                 sources += instruction.sources

@@ -18,7 +18,7 @@ from typing import Any
 
 from msgspec import Struct
 
-from sampan.builder.entitlements import ALLOWED, DEVICE, INSECURE, NETWORK_HOST
+from sampan.builder.entitlements import DEFAULT_ALLOWED, DEVICE, INSECURE, NETWORK_HOST
 from sampan.engine.builds.prune_options import PruneWish
 from sampan.lib.go.goduration import parse_duration_ns
 from sampan.lib.units import parse_size_bytes
@@ -45,7 +45,7 @@ class BuilderConfig(Struct, frozen=True):
     collects: bool = True
     kept_bytes: int | None = None
     policy: tuple[PruneWish, ...] = ()
-    entitlements: frozenset[str] = ALLOWED
+    entitlements: frozenset[str] = DEFAULT_ALLOWED
 
 
 def parse_builder_config(value: Any) -> BuilderConfig:
@@ -71,7 +71,7 @@ def parse_builder_config(value: Any) -> BuilderConfig:
 
 def _parse_entitlements(value: Any) -> frozenset[str]:
     """Return the grantable entitlements; those that aren't named keep their defaults."""
-    entitlements = set(ALLOWED)
+    entitlements = set(DEFAULT_ALLOWED)
     for name, allowed in _parse_object(value, set(_ENTITLEMENTS)).items():
         if _parse_switch(allowed):
             entitlements.add(_ENTITLEMENTS[name])

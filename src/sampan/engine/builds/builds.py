@@ -19,7 +19,7 @@ from sampan.builder.build_spec import BuildSpec
 from sampan.builder.cache.imports import CacheWithImports, ImportedCache
 from sampan.builder.cache.mounts import CacheMounts
 from sampan.builder.cache.records import BuildCache, CacheFrom, StepCache
-from sampan.builder.cache.space import CacheSpace, get_cache_space
+from sampan.builder.cache.space import NamespacedCache, get_cache_namespace
 from sampan.builder.dockerfile.ignore import IgnoreRules
 from sampan.builder.dockerfile.stages import Dockerfile, parse_dockerfile
 from sampan.builder.executor import StepExecutor
@@ -34,7 +34,7 @@ from sampan.builder.files.context import (
 from sampan.builder.files.context_copies import ContextCopies
 from sampan.builder.files.directory import DirectoryTree
 from sampan.builder.lower.scope import list_unused_arguments
-from sampan.builder.ops.source import GivenContext
+from sampan.builder.ops.source import LocalBuildContext
 from sampan.builder.results import ImageState
 from sampan.builder.workspace import Workspaces
 from sampan.engine.builds.bases import CredentialSource, GivenCredentials, StoredBases
@@ -99,7 +99,7 @@ class Builds(StoreUser, kw_only=True):
 
     async def keep_result(self, image: Digest) -> None:
         """Mark an unnamed image as user-owned, so that a cache prune retains it."""
-        await self.cache.keep_result(image)
+        await self.cache.mark_result(image)
 
     def tell_of(self, image: Image) -> None:
         """Publish the event that a build has created this image."""
@@ -126,7 +126,7 @@ class Builds(StoreUser, kw_only=True):
                 dockerfile, visible, rules = await self._read_context(
                     request, body, scratch, downloader, stack
                 )
-                dockerfile.up_to(request.target)
+                dockerfile.resolve_target(request.target)
                 spec = BuildSpec(
                     dockerfile=dockerfile,
                     target=request.target,
@@ -135,14 +135,14 @@ class Builds(StoreUser, kw_only=True):
                     use_cache=request.use_cache,
                     pull=request.pull,
                     squash=request.squash,
-                    excluded=rules.certain,
+                    excluded=rules.lint_predicate,
                     name=request.tags[0].name if request.tags else "",
                     filename=request.dockerfile,
                     platform=request.platform,
                     host=request.host,
                 )
                 credentials = GivenCredentials(request.credentials)
-                space = get_cache_space(request.build_args)
+                space = get_cache_namespace(request.build_args)
                 # An image's inline cache could refer to other users' layers, so a build with a
                 # private cache namespace imports none.
                 named = () if space else request.cache_from
@@ -159,7 +159,7 @@ class Builds(StoreUser, kw_only=True):
                 )
                 state = await builder.build(
                     spec,
-                    GivenContext(visible),
+                    LocalBuildContext(visible),
                     downloader=downloader,
                     scratch=scratch,
                     emit=messages,
@@ -226,7 +226,7 @@ class Builds(StoreUser, kw_only=True):
         )
         cache: StepCache = self.cache
         if space:
-            cache = CacheSpace(self.cache, space)
+            cache = NamespacedCache(self.cache, space)
         elif cache_from:
             cache = CacheFrom(**self.stores, cache=self.cache, names=cache_from)
         if imports:
@@ -333,7 +333,7 @@ def _read(context: ContextTree, name: str) -> tuple[Dockerfile, ContextTree, Ign
     if not text:
         raise EmptyDockerfile(wanted)
     rules = read_ignore_rules(context, wanted)
-    visible = context.without(rules.excluded) if rules else context
+    visible = context.without(rules.is_excluded) if rules else context
     return parse_dockerfile(text), visible, rules
 
 

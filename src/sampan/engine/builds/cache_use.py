@@ -20,7 +20,7 @@ from pathlib import Path
 
 from msgspec import Struct
 
-from sampan.builder.cache.mounts import CacheFolder, CacheMounts
+from sampan.builder.cache.mounts import CacheDirectory, CacheMounts
 from sampan.builder.cache.records import BuildCache, CachedStep
 from sampan.builder.files.context_copies import ContextCopies
 from sampan.engine.builds.prune_options import PruneWish
@@ -109,7 +109,7 @@ class BuildCacheUse(StoreUser, kw_only=True):
 
     async def trim(self) -> int:
         """Remove the least recently used steps if there are too many; return the number removed."""
-        entries = await self.workers.run(self.cache.entries)
+        entries = await self.workers.run(self.cache.list_entries)
         if len(entries) <= MOST_STEPS:
             return 0
         keys = sorted(entries, key=lambda key: entries[key].used_ns)[: _TRIMMED_STEPS - MOST_STEPS]
@@ -117,7 +117,7 @@ class BuildCacheUse(StoreUser, kw_only=True):
 
     def list_images(self) -> set[str]:
         """Return the images of all cached steps. Blocks."""
-        return {entry.image for entry in self.cache.entries().values()}
+        return {entry.image for entry in self.cache.list_entries().values()}
 
     async def _choose(self, wish: PruneWish) -> list[CacheRecord]:
         records = await self.records(wish)
@@ -141,7 +141,7 @@ class BuildCacheUse(StoreUser, kw_only=True):
     def _list_steps(self, contained: set[str], wish: PruneWish) -> list[CacheRecord]:
         """Describe the steps that `options` could select; delete entries whose image is missing."""
         private = self.images.uses.list_private(contained)
-        entries = self.cache.entries() if private or wish.everything else {}
+        entries = self.cache.list_entries() if private or wish.everything else {}
         is_by_age = wish.unused_for_ns and not wish.has_sizes
         until_ns = gotime.now_ns() - wish.unused_for_ns if is_by_age else inf
         old = {entry.image for entry in entries.values() if entry.used_ns <= until_ns}
@@ -163,7 +163,7 @@ class BuildCacheUse(StoreUser, kw_only=True):
                     kind=REGULAR,
                     description=entry.before.text or _get_command(image),
                     parents=(parent,) if parent is not None else (),
-                    in_use=self.cache.in_use(entry),
+                    in_use=self.cache.is_in_use(entry),
                     shared=image.id not in private,
                     size_bytes=self._measure_layer(image),
                     created_ns=entry.created_ns,
@@ -182,7 +182,7 @@ class BuildCacheUse(StoreUser, kw_only=True):
 
     def _forget(self, keys: Sequence[str], contained: set[str]) -> set[str]:
         """Remove cached steps, and free what only they need; return the removed keys."""
-        makers = Counter(entry.image for entry in self.cache.entries().values())
+        makers = Counter(entry.image for entry in self.cache.list_entries().values())
 
         def drop(entry: CachedStep) -> None:
             """Remove the entry's image and its ancestors, stopping at the first still in use."""
@@ -199,8 +199,8 @@ class BuildCacheUse(StoreUser, kw_only=True):
                 self.images.remove(image.id)
                 identifier = image.parent
 
-        gone = {key for key in keys if self.cache.forget_unused(key, drop)}
-        self.cache.tidy()
+        gone = {key for key in keys if self.cache.remove_if_unused(key, drop)}
+        self.cache.remove_dangling()
         self.garbage.collect(only_released=True)
         return gone
 
@@ -254,7 +254,7 @@ def _get_command(image: Image) -> str:
     return image.spec.history[-1].created_by if image.spec.history else ""
 
 
-def _describe_files(info: CacheFolder, kind: str, description: str) -> CacheRecord:
+def _describe_files(info: CacheDirectory, kind: str, description: str) -> CacheRecord:
     return CacheRecord(
         id=info.key,
         kind=kind,

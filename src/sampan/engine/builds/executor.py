@@ -24,10 +24,10 @@ from msgspec import Struct
 
 from sampan.builder.executor import (
     ExecStep,
-    HeldContainer,
+    InteractiveContainer,
     OnOutput,
-    OwnSettings,
     StepMount,
+    StepOverrides,
     StepSession,
 )
 from sampan.builder.parallelism import StepSlots
@@ -158,7 +158,7 @@ class BuildExecutor:
     @asynccontextmanager
     async def hold(
         self, step: ExecStep, host: HostSettings, network: BuildNetwork
-    ) -> AsyncIterator[HeldContainer]:
+    ) -> AsyncIterator[InteractiveContainer]:
         """Yield a container for several processes; kill them and remove its bundle on exit."""
         joined = await network.join(step.network)
 
@@ -317,7 +317,7 @@ class BuildExecutor:
         await self._workers.run(self._layout.clear, group)
 
 
-def _add_own(host: HostSettings, own: OwnSettings | None) -> HostSettings:
+def _add_own(host: HostSettings, own: StepOverrides | None) -> HostSettings:
     """Merge a step's settings into the build's, whose limits take precedence.
 
     Raises InvalidArgument for an invalid extra host.
@@ -358,9 +358,9 @@ class _Session(Struct, frozen=True):
     async def run(self, step: ExecStep, output: OnOutput) -> int:
         """Run a build step once a slot is free, and return its exit code."""
         # A frontend waits for the steps that it starts, so holding a slot could deadlock.
-        async with self.executor.slots.take() if step.talk is None else nullcontext():
+        async with self.executor.slots.acquire() if step.talk is None else nullcontext():
             return await self.executor.run(step, self.host, self.network, output)
 
-    def hold(self, step: ExecStep) -> AbstractAsyncContextManager[HeldContainer]:
+    def hold(self, step: ExecStep) -> AbstractAsyncContextManager[InteractiveContainer]:
         """Open a container with the step's settings, in which several processes can run."""
         return self.executor.hold(step, self.host, self.network)

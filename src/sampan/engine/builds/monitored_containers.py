@@ -1,4 +1,4 @@
-"""Containers for several processes, each with its own streams (executor.HeldContainer).
+"""Containers for several processes, each with its own streams (executor.InteractiveContainer).
 
     <exec root>/build/tasks/<id>/    the monitor's directory, see runtime/monitor/main.py
 
@@ -15,7 +15,7 @@ from typing import Any
 from msgspec import field
 from msgspec.structs import replace
 
-from sampan.builder.executor import ExecStep, HeldProgram
+from sampan.builder.executor import ContainerProcess, ExecStep
 from sampan.errors import Cancelled, Conflict
 from sampan.lib.concurrency.cleanup import run_shielded
 from sampan.lib.concurrency.workers import Workers
@@ -69,7 +69,7 @@ class HeldTasks(Collaborator, kw_only=True):
 
 
 class MonitoredContainer(Collaborator):
-    """A build container that runs under a monitor (executor.HeldContainer).
+    """A build container that runs under a monitor (executor.InteractiveContainer).
 
     `step` has the settings that its processes share.
     """
@@ -84,7 +84,7 @@ class MonitoredContainer(Collaborator):
     _closed: bool = False
     _lock: asyncio.Lock = field(default_factory=asyncio.Lock)
 
-    async def start(self, step: ExecStep, *, stdin: bool) -> HeldProgram:
+    async def start(self, step: ExecStep, *, stdin: bool) -> ContainerProcess:
         """Start the container's first process, or an exec if it is already running.
 
         Raises Cancelled after `close`, and GatewayContainerExited if the first process has exited.
@@ -107,7 +107,7 @@ class MonitoredContainer(Collaborator):
                 return await self._begin(step, stdin=stdin)
         return await self._join(self._task, step, stdin=stdin)
 
-    async def _begin(self, step: ExecStep, *, stdin: bool) -> HeldProgram:
+    async def _begin(self, step: ExecStep, *, stdin: bool) -> ContainerProcess:
         """Write the bundle and start the container's first process; remove the task on failure."""
         bundle = await self.held.workers.run(self.write_bundle, step)
         spec = self.held.spec(
@@ -145,7 +145,7 @@ class MonitoredContainer(Collaborator):
 
         return wait_for_it
 
-    async def _join(self, task: ContainerTask, step: ExecStep, *, stdin: bool) -> HeldProgram:
+    async def _join(self, task: ContainerTask, step: ExecStep, *, stdin: bool) -> ContainerProcess:
         """Start an additional process as an exec. Raises GatewayContainerExited."""
         process = await self.held.workers.run(self.describe_process, step)
         spec = ExecSpec(
@@ -172,7 +172,7 @@ class MonitoredContainer(Collaborator):
 
 
 class _Program:
-    """A running task or exec with its streams (executor.HeldProgram)."""
+    """A running task or exec with its streams (executor.ContainerProcess)."""
 
     def __init__(
         self,

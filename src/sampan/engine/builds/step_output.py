@@ -3,14 +3,16 @@
 import asyncio
 from asyncio.subprocess import Process
 
-from sampan.builder.executor import OnOutput, Talk
+from sampan.builder.executor import OnOutput, StdioHandler
 from sampan.lib.concurrency.tasks import TaskGroup
 
 _CHUNK = 64 << 10
 _KEPT_S = 0.05
 
 
-async def _converse(talk: Talk, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+async def _converse(
+    talk: StdioHandler, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
+) -> None:
     """Run the handler on a process's stdout and stdin, then close its stdin."""
     try:
         await talk(reader, writer)
@@ -25,7 +27,7 @@ class OutputPump:
     stderr output is therefore buffered until it is clear that the runtime is not about to exit.
     """
 
-    def __init__(self, process: Process, output: OnOutput, talk: Talk | None) -> None:
+    def __init__(self, process: Process, output: OnOutput, talk: StdioHandler | None) -> None:
         self._process = process
         self._output = output
         self._talk = talk

@@ -18,8 +18,8 @@ from sampan.builder.cache.document import (
     make_cache_document,
     select_final_steps,
 )
-from sampan.builder.cache.imports import check
-from sampan.builder.cache.keys import StepPlace, make_cache_key
+from sampan.builder.cache.imports import check_extends_base
+from sampan.builder.cache.keys import StepLocation, make_cache_key
 from sampan.builder.cache.records import SolvedStep
 from sampan.builder.results import ImageState
 from sampan.oci import image_config
@@ -53,7 +53,7 @@ def world(store):
     three = add("base", "three")
     two = add("base", "one", empty=1)
     steps = [
-        SolvedStep(make_cache_key("exec", below.id, n=image.id), StepPlace(), ImageState(image))
+        SolvedStep(make_cache_key("exec", below.id, n=image.id), StepLocation(), ImageState(image))
         for image, below in ((first, base), (two, first), (three, base))
     ]
     read = store.content.read
@@ -115,13 +115,13 @@ def test_documents_of_other_kinds_are_refused():
 
 def test_step_must_continue_what_is_below_it(world):
     layers = [layer("base"), layer("one")]
-    check(world.one.spec, layers, world.base)
+    check_extends_base(world.one.spec, layers, world.base)
     with pytest.raises(BadCacheDocument, match="don't match"):
-        check(world.one.spec, layers[:1], world.base)
+        check_extends_base(world.one.spec, layers[:1], world.base)
     with pytest.raises(BadCacheDocument, match="layers don't continue"):
-        check(spec("evil", "one"), layers, world.base)
+        check_extends_base(spec("evil", "one"), layers, world.base)
     with pytest.raises(BadCacheDocument, match="layers don't continue"):
-        check(spec("base", "one", "more"), [*layers, layer("more")], world.base)
+        check_extends_base(spec("base", "one", "more"), [*layers, layer("more")], world.base)
     forged = msgspec.structs.replace(world.one.spec, history=(History(created_by="x"),) * 2)
     with pytest.raises(BadCacheDocument, match="history doesn't continue"):
-        check(forged, layers, world.base)
+        check_extends_base(forged, layers, world.base)

@@ -3,9 +3,9 @@
 import pytest
 from msgspec.structs import replace
 
-from sampan.builder.cache.history import ImageHistory, find_next
+from sampan.builder.cache.history import ImageHistory, find_next_entry
 from sampan.builder.cache.imports import CacheWithImports
-from sampan.builder.cache.keys import StepPlace, make_cache_key
+from sampan.builder.cache.keys import StepLocation, make_cache_key
 from sampan.builder.exporters import StepRecord
 from sampan.oci.digest import sha256_of
 from sampan.oci.image_config import History, ImageRunConfig, ImageSpec, RootFS
@@ -37,7 +37,7 @@ def record(text):
 def test_buildkits_words_mean_the_same(count):
     image = spec([said for said, _ in BUILDKIT], "buildkit.dockerfile.v0")
     below = spec([classic for _, classic in BUILDKIT[:count]])
-    assert find_next(image, below, record(BUILDKIT[count][1])) == image.history[count]
+    assert find_next_entry(image, below, record(BUILDKIT[count][1])) == image.history[count]
 
 
 @pytest.mark.parametrize(
@@ -51,7 +51,7 @@ def test_buildkits_words_mean_the_same(count):
 )
 def test_other_steps_are_no_hit(said, step):
     image = spec([said], "buildkit.dockerfile.v0")
-    assert find_next(image, ImageSpec(), record(step)) is None
+    assert find_next_entry(image, ImageSpec(), record(step)) is None
 
 
 def test_a_copy_counts_by_its_files_and_destination_and_not_by_the_names_of_its_sources():
@@ -59,13 +59,13 @@ def test_a_copy_counts_by_its_files_and_destination_and_not_by_the_names_of_its_
     copy = f"{SHELL} #(nop) COPY --chown=1"
     for said in (f"{copy} {hashed} in /x/ ", f"{copy} other /x/ # {hashed}"):
         image = spec([said])
-        assert find_next(image, ImageSpec(), record(f"{copy} --from=a /b /x/ # {hashed}"))
-        assert not find_next(image, ImageSpec(), record(f"{copy} b /y/ # {hashed}"))
-        assert not find_next(image, ImageSpec(), record(f"{copy} b /x/ # dir:{'b' * 64}"))
+        assert find_next_entry(image, ImageSpec(), record(f"{copy} --from=a /b /x/ # {hashed}"))
+        assert not find_next_entry(image, ImageSpec(), record(f"{copy} b /y/ # {hashed}"))
+        assert not find_next_entry(image, ImageSpec(), record(f"{copy} b /x/ # dir:{'b' * 64}"))
 
 
 async def test_an_image_that_is_removed_during_a_build_is_no_hit(store, images, cache):
     history = ImageHistory(ImageSpec(), (), images.get, None)
     imports = CacheWithImports(**store.stores, cache=cache, imports=[history])
     key = replace(make_cache_key("exec", sha256_of(b"gone"), argv=["x"]), record=record("x"))
-    assert await imports.find(key, StepPlace()) is None
+    assert await imports.find(key, StepLocation()) is None

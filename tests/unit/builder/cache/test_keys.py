@@ -2,7 +2,7 @@
 
 import pytest
 
-from sampan.builder.cache.keys import KEPT_FILES, StepPlace, make_cache_key
+from sampan.builder.cache.keys import MAX_FILE_HASHES, StepLocation, make_cache_key
 
 GIVEN = {
     "sources": ("sha256:s",),
@@ -49,7 +49,7 @@ def test_long_values_are_kept_as_hashes():
 
 
 def test_of_very_many_files_only_folders_are_kept():
-    files = {f"src/{number % 7}/{number}": f"{number:064}" for number in range(KEPT_FILES + 1)}
+    files = {f"src/{number % 7}/{number}": f"{number:064}" for number in range(MAX_FILE_HASHES + 1)}
     before = make_cache_key("file", "", files=files).parts.files
     after = make_cache_key("file", "", files=files | {"src/3/3": "f" * 64}).parts.files
     assert sorted(before) == [f"src/{number}/" for number in range(7)]
@@ -57,10 +57,10 @@ def test_of_very_many_files_only_folders_are_kept():
 
 
 def test_step_is_found_by_text_or_by_number():
-    step = StepPlace(build="b", stage="0", index=3, text="RUN a")
-    moved = StepPlace(build="b", stage="0", index=4, text="RUN a")
-    changed = StepPlace(build="b", stage="0", index=3, text="RUN b")
-    other = StepPlace(build="c", stage="0", index=3, text="RUN a")
-    assert step.places()[0] == moved.places()[0]
-    assert step.places()[1] == changed.places()[1]
-    assert not set(step.places()) & set(other.places())
+    step = StepLocation(build="b", stage="0", index=3, text="RUN a")
+    moved = StepLocation(build="b", stage="0", index=4, text="RUN a")
+    changed = StepLocation(build="b", stage="0", index=3, text="RUN b")
+    other = StepLocation(build="c", stage="0", index=3, text="RUN a")
+    assert step.lookup_keys()[0] == moved.lookup_keys()[0]
+    assert step.lookup_keys()[1] == changed.lookup_keys()[1]
+    assert not set(step.lookup_keys()) & set(other.lookup_keys())

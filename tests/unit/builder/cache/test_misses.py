@@ -2,16 +2,16 @@
 
 import pytest
 
-from sampan.builder.cache.keys import StepPlace, make_cache_key
-from sampan.builder.cache.misses import list_reasons, remember_inputs
+from sampan.builder.cache.keys import StepLocation, make_cache_key
+from sampan.builder.cache.misses import collect_inputs, list_reasons
 from sampan.builder.progress import Changed, Reason
 
-STEP = StepPlace(text="RUN make", index=1, base="alpine", arguments={"V": "1"})
+STEP = StepLocation(text="RUN make", index=1, base="alpine", arguments={"V": "1"})
 
 
 def of(step=STEP, base="sha256:a", **inputs):
     kind = "exec" if step.text.startswith("RUN") else "config"
-    return remember_inputs(make_cache_key(kind, base, **inputs), step)
+    return collect_inputs(make_cache_key(kind, base, **inputs), step)
 
 
 def test_first_time():
@@ -35,20 +35,20 @@ def test_files_are_named():
 
 
 def test_instruction_comes_alone():
-    now = of(StepPlace(text="RUN make all", index=1), argv=["make all"])
+    now = of(StepLocation(text="RUN make all", index=1), argv=["make all"])
     reasons = list_reasons(of(argv=["make"]), now)
     assert reasons == (Reason(Changed.INSTRUCTION, "", "RUN make", "RUN make all"),)
 
 
 @pytest.mark.parametrize("text", ["ENV A=$V", "ENV A=${V}", "ENV A=${V:-1}"])
 def test_argument_that_a_word_names(text):
-    before = of(StepPlace(text=text, index=1, arguments={"V": "1", "W": "1"}))
-    now = of(StepPlace(text=text, index=1, arguments={"V": "2", "W": "2"}), command="A=2")
+    before = of(StepLocation(text=text, index=1, arguments={"V": "1", "W": "1"}))
+    now = of(StepLocation(text=text, index=1, arguments={"V": "2", "W": "2"}), command="A=2")
     assert list_reasons(before, now) == (Reason(Changed.ARGUMENT, "V", "1", "2"),)
 
 
 def test_argument_of_run():
-    now = StepPlace(text="RUN make", index=1, base="alpine", arguments={"V": "2", "N": "x"})
+    now = StepLocation(text="RUN make", index=1, base="alpine", arguments={"V": "2", "N": "x"})
     reasons = list_reasons(of(), of(now, environment={"V": "2", "N": "x"}))
     assert reasons == (
         Reason(Changed.ARGUMENT, "N", "", "x"),
@@ -57,11 +57,11 @@ def test_argument_of_run():
 
 
 def test_base_image_and_step_before():
-    first = StepPlace(text="RUN make", index=0, base="alpine:3")
+    first = StepLocation(text="RUN make", index=0, base="alpine:3")
     assert list_reasons(of(first), of(first, base="sha256:b")) == (
         Reason(Changed.BASE, "alpine:3", "sha256:a", "sha256:b"),
     )
-    other = StepPlace(text="RUN make", index=0, base="alpine:4")
+    other = StepLocation(text="RUN make", index=0, base="alpine:4")
     assert list_reasons(of(first), of(other, base="sha256:b")) == (
         Reason(Changed.BASE, "alpine:4", "alpine:3", "alpine:4"),
     )

@@ -17,7 +17,7 @@ LOCKED = Sharing.LOCKED
 @pytest.fixture
 def caches(tmp_path):
     made = CacheMounts(tmp_path / "caches", Workers())
-    made.clean()
+    made.remove_leftovers()
     return made
 
 
@@ -116,7 +116,7 @@ async def test_what_is_held_is_not_removed(caches):
 def test_a_start_forgets_what_was_half_done(caches, tmp_path):
     for name in (".new-abc", ".old-abc", "no-record"):
         (tmp_path / "caches" / name).mkdir()
-    caches.clean()
+    caches.remove_leftovers()
     assert list((tmp_path / "caches").iterdir()) == []
 
 

@@ -3,7 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
-from sampan.builder.cache.keys import StepPlace, make_cache_key
+from sampan.builder.cache.keys import StepLocation, make_cache_key
 from sampan.builder.cache.records import BuildCache, CacheFrom, SolvedStep
 from sampan.builder.progress import Changed, Reason
 from sampan.builder.results import ImageState
@@ -24,7 +24,7 @@ def image(images, name, parent=None):
     return images.add(config, (), size_bytes=0, parent=parent, built_here=True)
 
 
-STEP = StepPlace(text="RUN x", stage="0", index=1)
+STEP = StepLocation(text="RUN x", stage="0", index=1)
 KEY = make_cache_key("exec", "sha256:base", argv=["x"])
 LINKED = replace(KEY, apart="apart")
 
@@ -47,16 +47,16 @@ async def test_what_was_made_is_found_again_until_its_image_is_removed(cache, im
     assert await cache.find(KEY, STEP) == ImageState(made)
     images.remove(made.id)
     assert await cache.find(KEY, STEP) is None
-    assert cache.entries() == {}
+    assert cache.list_entries() == {}
 
 
 async def test_a_miss_is_explained_by_the_last_time(cache, record):
-    assert await cache.why(KEY, STEP) == (Reason(Changed.NEVER_CACHED),)
+    assert await cache.explain_miss(KEY, STEP) == (Reason(Changed.NEVER_CACHED),)
     await record("a")
     moved = make_cache_key("exec", "sha256:other", argv=["x"])
-    assert await cache.why(moved, STEP) == (Reason(Changed.PARENT),)
+    assert await cache.explain_miss(moved, STEP) == (Reason(Changed.PARENT),)
     other = make_cache_key("exec", "sha256:base", argv=["x"], files={"f": "1"})
-    assert await cache.why(other, STEP) == (Reason(Changed.FILE_ADDED, "f"),)
+    assert await cache.explain_miss(other, STEP) == (Reason(Changed.FILE_ADDED, "f"),)
 
 
 async def test_only_records_count_and_not_what_an_image_says_of_itself(store, cache, images):
@@ -92,42 +92,42 @@ async def test_the_last_time_is_also_one_that_was_cached(cache, record):
     await record("b", key=second)
     assert await cache.find(first, STEP) is not None
     third = make_cache_key("exec", "sha256:base", files={"f": "3"}, content="3")
-    assert (await cache.why(third, STEP)) == (Reason(Changed.FILE_CHANGED, "f"),)
+    assert (await cache.explain_miss(third, STEP)) == (Reason(Changed.FILE_CHANGED, "f"),)
 
 
 async def test_use_is_counted_and_survives(cache, images, database, record):
     await record("a")
     await cache.find(KEY, STEP)
     await cache.find(KEY, STEP)
-    (entry,) = cache.entries().values()
+    (entry,) = cache.list_entries().values()
     assert entry.uses == 2
     again = BuildCache(Documents(database, "buildcache"), images, Workers())
-    (entry,) = again.entries().values()
+    (entry,) = again.list_entries().values()
     assert entry.uses == 2
 
 
 async def test_what_a_running_build_used_stays(cache, record):
     await record("a")
-    with cache.running():
+    with cache.track_build():
         assert await cache.find(KEY, STEP) is not None
-        (entry,) = cache.entries().values()
-        assert cache.in_use(entry)
-        assert not cache.forget_unused(KEY.digest, lambda _: None)
+        (entry,) = cache.list_entries().values()
+        assert cache.is_in_use(entry)
+        assert not cache.remove_if_unused(KEY.digest, lambda _: None)
     dropped = []
-    assert cache.forget_unused(KEY.digest, dropped.append)
+    assert cache.remove_if_unused(KEY.digest, dropped.append)
     assert [removed.image for removed in dropped] == [entry.image]
     assert await cache.find(KEY, STEP) is None
 
 
 async def test_tidying_drops_what_leads_nowhere(cache, images, database, record):
     made = await record("a")
-    await record("b", make_cache_key("exec", "z"), StepPlace(text="RUN z", stage="1"))
-    await cache.keep_result(made.id)
+    await record("b", make_cache_key("exec", "z"), StepLocation(text="RUN z", stage="1"))
+    await cache.mark_result(made.id)
     documents = Documents(database, "buildcache")
     documents.put("f" * 64, b"sha256:of an older version")
     images.remove(made.id)
-    cache.tidy()
-    assert len(cache.entries()) == 1
+    cache.remove_dangling()
+    assert len(cache.list_entries()) == 1
     assert len(documents.all()) == 3  # the other entry and its two places
 
 
@@ -144,25 +144,25 @@ async def test_a_layer_is_found_on_any_base_as_long_as_its_step_is_there(store, 
         await CacheFrom(**store.stores, cache=cache, names=["mine"]).find_layer("apart") is not None
     )
     assert await CacheFrom(**store.stores, cache=cache, names=["other"]).find_layer("apart") is None
-    cache.tidy()
+    cache.remove_dangling()
     assert await cache.find_layer("apart") == LocalLayer(diff_id, blob)
     cache.forget([LINKED.digest])
-    cache.tidy()
+    cache.remove_dangling()
     assert await cache.find_layer("apart") is None
 
 
 async def test_steps_that_were_read_ahead_are_found_without_a_thread(cache, record, monkeypatch):
     made = ImageState(await record("a"))
-    with await cache.look_ahead([STEP, StepPlace(text="RUN new")]):
+    with await cache.prefetch([STEP, StepLocation(text="RUN new")]):
         monkeypatch.setattr(cache, "_workers", None)
-        assert not cache.forget_unused(KEY.digest, print)
+        assert not cache.remove_if_unused(KEY.digest, print)
         assert await cache.find(KEY, STEP) == made
-    assert cache.entries()[KEY.digest].uses == 1
+    assert cache.list_entries()[KEY.digest].uses == 1
 
 
 async def test_reading_ahead_is_no_use_and_brings_no_removed_image_back(cache, images, record):
     made = ImageState(await record("a"))
-    with await cache.look_ahead([STEP]):
-        assert cache.entries()[KEY.digest].uses == 0
+    with await cache.prefetch([STEP]):
+        assert cache.list_entries()[KEY.digest].uses == 0
         images.remove(made.identity)
         assert await cache.find(KEY, STEP) is None

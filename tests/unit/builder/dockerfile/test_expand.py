@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from sampan.builder.dockerfile.expand import ExpansionFailed, expand, expand_body, expand_words
+from sampan.builder.dockerfile.expand import ExpansionFailed, expand, expand_heredoc, expand_words
 
 DATA = Path(__file__).parent.parent / "data"
 ENVIRONMENT = {"PWD": "/home", "SHELL": "bash", "KOREAN": "한국어", "NULL": ""}
@@ -89,4 +89,4 @@ def test_message_names_the_word(word, message):
     ],
 )
 def test_here_documents_as_buildkit_writes_them(body, written):
-    assert expand_body(body, {"A": "1"}) == written
+    assert expand_heredoc(body, {"A": "1"}) == written

@@ -5,7 +5,7 @@ from contextlib import suppress
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from sampan.builder.dockerfile.expand import expand, expand_body, expand_words
+from sampan.builder.dockerfile.expand import expand, expand_heredoc, expand_words
 from sampan.builder.dockerfile.ignore import IgnoreRules
 from sampan.builder.dockerfile.stages import parse_changes, parse_dockerfile, parse_trigger
 from sampan.errors import SampanError
@@ -53,7 +53,7 @@ def test_bottomless_json_is_no_list():
 @FEW
 @given(TEXT, st.sampled_from(["\\", "`"]))
 def test_expansion(text, escape):
-    for call in (expand, expand_words, expand_body):
+    for call in (expand, expand_words, expand_heredoc):
         with suppress(SampanError):
             call(text, {"a": "1", "b": "x y"}, escape)
 
@@ -62,4 +62,4 @@ def test_expansion(text, escape):
 @given(st.text("ab*?[]^!-\\/.# \n", max_size=60), st.text("ab/.\n]", max_size=20))
 def test_ignore_rules(text, path):
     with suppress(SampanError):
-        assert IgnoreRules(text).excluded(path) in {True, False}
+        assert IgnoreRules(text).is_excluded(path) in {True, False}

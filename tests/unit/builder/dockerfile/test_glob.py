@@ -18,13 +18,13 @@ PIECES = st.sampled_from(["a", "b", "/", "*", "**", "**/", "?", "[ab]", "[^a]", 
 )
 def test_many_stars_end(pattern, name):
     """A search that backtracks would take years."""
-    assert not make_matcher(pattern, below=True)(name)
+    assert not make_matcher(pattern, match_children=True)(name)
 
 
 @settings(max_examples=400)
 @given(st.lists(PIECES, max_size=8).map("".join), st.text("ab/c*", max_size=9), st.booleans())
 def test_both_ways_of_matching_agree(pattern, name, below):
-    parts = glob._parts(pattern)
+    parts = glob._split_pattern(pattern)
     positions = Positions()
     for part in parts:
         positions.add(part)

@@ -35,7 +35,7 @@ from sampan.builder.dockerfile.ignore import BadIgnorePattern, IgnoreRules
     ],
 )
 def test_rule(rules, path, excluded):
-    assert IgnoreRules(rules).excluded(path) is excluded
+    assert IgnoreRules(rules).is_excluded(path) is excluded
 
 
 @pytest.mark.parametrize("rules", ["!", "a[b", "a[z-a]"])

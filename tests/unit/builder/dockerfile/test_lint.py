@@ -55,7 +55,7 @@ def test_nothing_to_say(text):
 
 
 def test_copies_of_ignored_files():
-    excluded = IgnoreRules("secret\n*.log").excluded
+    excluded = IgnoreRules("secret\n*.log").is_excluded
     text = (
         "FROM a\nCOPY secret a.log *.log ./b /\nADD --chown=1 secret/x /\nCOPY --from=x secret /\n"
     )
@@ -99,14 +99,14 @@ def test_every_rule_has_its_number_of_facts():
     ],
 )
 def test_ignored_files_are_told_where_that_is_certain(ignored, source, warned):
-    excluded = IgnoreRules(ignored).certain
+    excluded = IgnoreRules(ignored).lint_predicate
     names = [rule for rule, *_ in list_warnings(f"FROM a\nCOPY {source} /x\n", excluded=excluded)]
     assert names == ["CopyIgnoredFile"] * warned
 
 
 def test_skipping_all_leaves_what_is_asked_for():
     checks = parse_checks("skip=all;experimental=all")
-    assert {rule for rule in LintRule if checks.wants(rule)} == {
+    assert {rule for rule in LintRule if checks.is_enabled(rule)} == {
         rule for rule in LintRule if rule.experimental
     }
 

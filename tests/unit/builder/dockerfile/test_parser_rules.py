@@ -141,4 +141,4 @@ def test_errors_say_where(text, error, line):
     ],
 )
 def test_patterns_of_exclude(patterns, path, excluded):
-    assert IgnoreRules(patterns=patterns).excluded(path) is excluded
+    assert IgnoreRules(patterns=patterns).is_excluded(path) is excluded

@@ -3,7 +3,7 @@
 import pytest
 
 from sampan.builder.dockerfile import instructions as kinds
-from sampan.builder.dockerfile.lexer import MOST_INSTRUCTIONS
+from sampan.builder.dockerfile.lexer import MAX_INSTRUCTIONS
 from sampan.builder.dockerfile.source import BadInstruction, DockerfileSyntax
 from sampan.builder.dockerfile.stages import (
     StepNumbers,
@@ -61,11 +61,11 @@ def test_onbuild_keeps_the_text():
 
 def test_targets():
     parsed = parse_dockerfile("FROM a AS One\nFROM b\nFROM c AS two\n")
-    assert parsed.up_to("") == 2
-    assert parsed.up_to("ONE") == 0
-    assert parsed.up_to("1") == 1
+    assert parsed.resolve_target("") == 2
+    assert parsed.resolve_target("ONE") == 0
+    assert parsed.resolve_target("1") == 1
     with pytest.raises(TargetNotFound, match='target stage "x" could not be found'):
-        parsed.up_to("x")
+        parsed.resolve_target("x")
 
 
 @pytest.mark.parametrize(
@@ -79,7 +79,7 @@ def test_targets():
 def test_only_needed_stages(text, needed):
     parsed = parse_dockerfile(text)
     bases = [stage.base.base for stage in parsed.stages]
-    assert [stage.index for stage in parsed.needed(needed[-1], bases)] == needed
+    assert [stage.index for stage in parsed.list_required_stages(needed[-1], bases)] == needed
 
 
 def test_stage_name_hides_a_later_image_only():
@@ -110,8 +110,8 @@ def test_a_file_in_utf16_is_told_in_words_that_can_be_sent():
 
 
 def test_a_file_of_too_many_instructions_is_refused():
-    text = "FROM b\n# why\n" + "LABEL a=1\n" * MOST_INSTRUCTIONS
-    assert len(parse_dockerfile(text[:-10]).nodes) == MOST_INSTRUCTIONS
+    text = "FROM b\n# why\n" + "LABEL a=1\n" * MAX_INSTRUCTIONS
+    assert len(parse_dockerfile(text[:-10]).nodes) == MAX_INSTRUCTIONS
     with pytest.raises(DockerfileSyntax, match="more than 2000 instructions"):
         parse_dockerfile(text)
 
@@ -141,4 +141,4 @@ def test_only_steps_that_make_files_have_numbers_and_stages_as_bases_have_none(t
     file = parse_dockerfile(text)
     numbers = StepNumbers(file, [stage.base.base for stage in file.stages])
     steps = [step for stage in file.stages for step in (stage.base, *stage.instructions)]
-    assert list(map(numbers.of, steps)) == places
+    assert list(map(numbers.get_prefix, steps)) == places

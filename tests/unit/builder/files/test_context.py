@@ -93,7 +93,7 @@ def test_ignored_files_are_out_of_sight(tmp_path):
     rules = b"*.log\n!keep.log\nsub\n!sub/in\nDockerfile\n"
     data = make_tar({".dockerignore": rules, "sub": None, **files})
     with read_context(io.BytesIO(data), tmp_path) as tree:
-        seen = tree.without(read_ignore_rules(tree, "Dockerfile").excluded)
+        seen = tree.without(read_ignore_rules(tree, "Dockerfile").is_excluded)
         assert seen.names("") == [".dockerignore", "keep.log", "sub"]
         assert seen.names("sub") == ["in"]
 

@@ -18,7 +18,7 @@ def content(tree, path):
 @pytest.fixture
 def copies(tmp_path):
     copies = ContextCopies(tmp_path / "contexts", Workers())
-    copies.clean()
+    copies.remove_stale()
     return copies
 
 
@@ -31,14 +31,14 @@ def fetch(copies, tmp_path):
         arrivals = IncomingContext(tmp_path, copy)
         sent = []
         for name, text in files.items():
-            if not arrivals.recall(f"{name} {text}".encode()):
+            if not arrivals.reuse_cached(f"{name} {text}".encode()):
                 entry = TarEntry(name=name, size_bytes=size_bytes or len(text))
                 index = arrivals.announce(entry, f"{name} {text}".encode())
                 sent.append(name)
-                arrivals.data(index, text.encode())
-                arrivals.end(index)
-        await copy.keep(selection, arrivals.found)
-        return copy, arrivals.tree(), sent
+                arrivals.write(index, text.encode())
+                arrivals.finish_file(index)
+        await copy.save(selection, arrivals.received)
+        return copy, arrivals.build_tree(), sent
 
     return run
 
@@ -52,7 +52,7 @@ async def test_only_what_has_changed_is_asked_for(fetch, tmp_path):
     assert sent == ["a", "b"]
     copy.close()
     restarted = ContextCopies(tmp_path / "contexts", Workers())
-    restarted.clean()
+    restarted.remove_stale()
     for expected in (["b"], []):
         _, tree, sent = await fetch(into=restarted, b="three")
         assert (sent, tree.names(""), content(tree, "b")) == (expected, ["b"], b"three")
@@ -76,8 +76,8 @@ async def test_old_contents_give_back_their_room(copies, fetch):
 
 async def test_a_copy_of_another_boot_is_not_trusted(copies, fetch, tmp_path):
     await fetch(a="one")
-    copies._boot = "another"
-    copies.clean()
+    copies._boot_id = "another"
+    copies.remove_stale()
     assert list((tmp_path / "contexts").iterdir()) == []
 
 
@@ -89,7 +89,7 @@ async def test_a_file_that_grew_on_its_way_keeps_its_content(fetch):
 async def test_a_copy_in_use_is_not_removed(copies, fetch):
     copy, *_ = await fetch(a="one")
     [info] = await copies.list()
-    assert info.in_use
+    assert info.is_in_use
     assert await copies.remove([info.key]) == 0
     copy.close()
     assert await copies.remove([info.key]) == 1
@@ -101,14 +101,14 @@ async def test_links_need_their_target_in_the_same_transfer(copies, tmp_path):
     arrivals = IncomingContext(tmp_path, copy)
     index = arrivals.announce(TarEntry(name="a", size_bytes=1), b"a")
     arrivals.announce(TarEntry(name="b", kind=TarKind.HARD_LINK, link="a"), b"b")
-    arrivals.data(index, b"!")
-    arrivals.end(index)
-    await copy.keep("all", arrivals.found)
+    arrivals.write(index, b"!")
+    arrivals.finish_file(index)
+    await copy.save("all", arrivals.received)
     later = IncomingContext(tmp_path, copy)
-    assert not later.recall(b"b")
-    assert later.recall(b"a")
-    assert later.recall(b"b")
-    assert content(later.tree(), "b") == b"!"
+    assert not later.reuse_cached(b"b")
+    assert later.reuse_cached(b"a")
+    assert later.reuse_cached(b"b")
+    assert content(later.build_tree(), "b") == b"!"
 
 
 async def test_a_build_that_is_cancelled_leaves_no_file_open(copies):

@@ -29,7 +29,7 @@ def test_contents_may_come_mixed(arrivals):
     arrivals.data(first, b"cd")
     arrivals.end(first)
     arrivals.end(two)
-    with arrivals.tree() as tree:
+    with arrivals.build_tree() as tree:
         assert tree.names("") == ["d", "two"]
         assert (content(tree, "d/one"), content(tree, "two")) == (b"abcd", b"xy")
         assert tree.find("d/one").uid == 0
@@ -44,7 +44,7 @@ def test_a_file_may_have_grown_or_shrunk(arrivals):
     arrivals.data(shrunk, b"z")
     arrivals.end(grown)
     arrivals.end(shrunk)
-    with arrivals.tree() as tree:
+    with arrivals.build_tree() as tree:
         assert (content(tree, "grown"), content(tree, "shrunk")) == (b"abcd", b"z")
         assert tree.find("grown").size_bytes == 4
 
@@ -54,7 +54,7 @@ def test_hard_links_share_content(arrivals):
     assert arrivals.announce(TarEntry(name="b", kind=TarKind.HARD_LINK, link="a")) is None
     arrivals.data(first, b"!")
     arrivals.end(first)
-    with arrivals.tree() as tree:
+    with arrivals.build_tree() as tree:
         assert content(tree, "b") == b"!"
         assert tree.find("b").kind is TarKind.REGULAR
 

@@ -10,8 +10,8 @@ import pytest
 from sampan.builder.files.context import read_context
 from sampan.builder.files.directory import DirectoryTree
 from sampan.builder.files.modes import parse_mode
-from sampan.builder.files.new_folders import CopyFailed, NewFolders
-from sampan.builder.files.placement import CopyRules, place
+from sampan.builder.files.new_folders import CopyFailed, NewDirectories
+from sampan.builder.files.placement import CopyRules, copy_selected
 from sampan.builder.files.selection import select
 from sampan.store.trees.diff import write_layer
 from support.tarballs import folder, member, packed
@@ -52,7 +52,7 @@ def as_a_tree(scratch, members):
     made = scratch / "stage"
     made.mkdir()
     with context(scratch, members) as files:
-        place(made, select(files, ".", keyword="COPY", from_context=True), placement("/"))
+        copy_selected(made, select(files, ".", keyword="COPY", from_context=True), placement("/"))
     return DirectoryTree(made)
 
 
@@ -67,7 +67,7 @@ def copied(root, tree, source, wanted, later):
     (root / "etc" / "there" / "old").write_text("old")
     (root / "way").symlink_to("/etc")
     selected = select(tree, source, keyword="COPY", from_context=True)
-    place(root, selected, wanted, later)
+    copy_selected(root, selected, wanted, later)
     out = io.BytesIO()
     fill = partial(later.fill, root, [].append) if later else None
     write_layer(root, out, latest_ns=EPOCH_NS, is_still=True, fill=fill)
@@ -106,16 +106,16 @@ def test_later_is_as_at_once(tmp_path, read, source, destination, options):
     tree = read(tmp_path, FILES)
     wanted = placement(destination, **options)
     expected = copied(at_once, tree, source, wanted, None)
-    assert copied(with_later, tree, source, wanted, NewFolders()) == expected
+    assert copied(with_later, tree, source, wanted, NewDirectories()) == expected
 
 
 def test_a_new_folder_waits_for_its_files(tmp_path):
-    later = NewFolders()
+    later = NewDirectories()
     root = tmp_path / "root"
     root.mkdir()
     with context(tmp_path, FILES) as tree:
         selected = select(tree, ".", keyword="COPY", from_context=True)
-        place(root, selected, placement("/src/"), later)
+        copy_selected(root, selected, placement("/src/"), later)
         assert not list((root / "src").iterdir())
         write_layer(root, io.BytesIO(), fill=partial(later.fill, root, [].append))
     assert (root / "src" / "there" / "new" / "file").read_text() == "new"
@@ -124,12 +124,12 @@ def test_a_new_folder_waits_for_its_files(tmp_path):
 def test_no_source_makes_a_whiteout(tmp_path):
     """A device 0/0 in a layer would hide a file of those below."""
     device = member("dir/passwd", kind=tarfile.CHRTYPE)
-    later = NewFolders()
+    later = NewDirectories()
     root = tmp_path / "root"
     root.mkdir()
     with context(tmp_path, (folder("dir"), device)) as tree:
         selected = select(tree, ".", keyword="COPY", from_context=True)
-        place(root, selected, placement("/src/"), later)
+        copy_selected(root, selected, placement("/src/"), later)
         with pytest.raises(CopyFailed, match="operation not permitted"):
             write_layer(root, io.BytesIO(), fill=partial(later.fill, root, [].append))
     assert not (root / "src" / "dir" / "passwd").exists()
@@ -139,12 +139,12 @@ def test_each_file_of_a_new_folder_is_counted_for_the_early_sync(tmp_path):
     (tmp_path / "source").mkdir()
     for name, size in ("empty", 0), ("large", 1 << 20):
         (tmp_path / "source" / name).write_bytes(bytes(size))
-    later = NewFolders()
+    later = NewDirectories()
     root = tmp_path / "root"
     counted = []
     root.mkdir()
     selected = select(DirectoryTree(tmp_path / "source"), "", keyword="COPY", from_context=True)
-    place(root, selected, placement("/new/"), later)
+    copy_selected(root, selected, placement("/new/"), later)
     write_layer(root, io.BytesIO(), fill=partial(later.fill, root, counted.append))
     assert counted[0] > 0
     assert counted[1:] == [counted[0] + (1 << 20)]

@@ -7,7 +7,7 @@ import pytest
 
 from sampan.builder.files.directory import DirectoryTree
 from sampan.builder.files.trees import walk
-from sampan.builder.files.virtual_trees import FileTwice, FlatTree, JoinedTree, MergedTree
+from sampan.builder.files.virtual_trees import DuplicateFile, FlatTree, JoinedTree, MergedTree
 from sampan.engine.builds.buildkit.export.file_send import write_tar
 from sampan.lib.tar.reader import TarEntry
 
@@ -30,7 +30,7 @@ def test_merged_folders_have_the_files_of_all(trees):
 
 def test_a_file_of_two_platforms_is_refused(trees, tmp_path):
     (tmp_path / "arm64/bin/amd64").mkdir()
-    with pytest.raises(FileTwice, match="cannot overwrite bin/amd64 from amd64 with arm64"):
+    with pytest.raises(DuplicateFile, match="cannot overwrite bin/amd64 from amd64 with arm64"):
         MergedTree(trees)
 
 

@@ -6,7 +6,7 @@ import stat
 
 import pytest
 
-from sampan.builder.llb.difference import TreeDifference, has_opaque_folder
+from sampan.builder.llb.difference import TreeDifference, has_opaque_directory
 from sampan.store.trees.extractor import OPAQUE_XATTR
 from unit.builder.layers import read_layer
 
@@ -30,7 +30,7 @@ def compare(trees, layer=None):
     shutil.rmtree(into)
     into.mkdir()
     difference = TreeDifference(lower, upper, layer)
-    difference.find()
+    difference.compare()
     difference.write(into)
     return difference.is_whole_layer, read_layer(into)
 
@@ -77,7 +77,7 @@ def test_only_names_in_the_layer_are_looked_at_unless_it_hides_a_folder(trees, t
     (layer / "d").mkdir(parents=True)
     (upper / "d/gone").unlink()
     assert compare(trees, layer)[0]  # by the layer, nothing was removed
-    assert not has_opaque_folder(layer)
+    assert not has_opaque_directory(layer)
     os.setxattr(layer / "d", OPAQUE_XATTR, b"y")
-    assert has_opaque_folder(layer)
+    assert has_opaque_directory(layer)
     assert compare(trees, layer) == (False, {"d/gone": None})

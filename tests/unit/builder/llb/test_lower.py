@@ -16,6 +16,6 @@ from sampan.wire.buildkit.protobuf import encode
     ],
 )
 def test_an_input_that_is_not_there_is_told(op):
-    lowering = LlbLowering(parts=None, images=None, contexts=None)
+    lowering = LlbLowering(tools=None, images=None, contexts=None)
     with pytest.raises(BadDefinition, match="an input"):
         lowering.lower(Definition([encode(op), encode(LlbOp())]))

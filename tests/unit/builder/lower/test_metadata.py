@@ -67,7 +67,7 @@ def test_value_of_the_client_beats_default_beats_global():
 def test_a_stage_goes_on_with_the_arguments_of_its_base():
     below = StageScope(scope())
     below.declare("a", "arg")
-    child = below.for_child()
+    child = below.copy_for_child()
     child.declare("b", "own")
     assert child.values == {"a": "arg", "b": "own"}
     assert below.values == {"a": "arg"}

@@ -22,8 +22,8 @@ def test_files_get_content_mode_and_time(tmp_path):
     sink = DirectorySink(str(tmp_path / "out"))
     announce(sink, "d", kind=TarKind.DIRECTORY, mode=0o700, mtime_ns=5 * 10**9)
     index = announce(sink, "d/f", mode=0o640, size_bytes=3, mtime_ns=7_000_000_000)
-    sink.data(index, b"abc")
-    sink.end(index)
+    sink.write(index, b"abc")
+    sink.finish_file(index)
     announce(sink, "d/h", kind=TarKind.HARD_LINK, link="d/f")
     announce(sink, "d/l", kind=TarKind.SYMLINK, link="/etc/passwd")
     sink.close()
@@ -47,8 +47,8 @@ def test_a_link_that_was_there_is_replaced_by_a_file(sink, tmp_path):
     victim.write_text("untouched")
     (tmp_path / "out/f").symlink_to(victim)
     index = announce(sink, "f", size_bytes=3)
-    sink.data(index, b"new")
-    sink.end(index)
+    sink.write(index, b"new")
+    sink.finish_file(index)
     assert victim.read_text() == "untouched"
     assert (tmp_path / "out/f").read_text() == "new"
 
@@ -61,7 +61,7 @@ def test_names_that_climb_are_refused(name, sink):
 
 def test_content_that_nobody_asked_for(sink):
     with pytest.raises(SampanError, match="not requested"):
-        sink.data(3, b"x")
+        sink.write(3, b"x")
 
 
 def test_a_file_appears_when_it_is_whole(tmp_path):

@@ -9,8 +9,8 @@ from collections.abc import Callable, Mapping, Sequence
 from msgspec import field
 from msgspec.structs import replace
 
-from sampan.builder.cache.space import SPACE_ARGUMENT, get_cache_space
-from sampan.builder.entitlements import ALLOWED, NETWORK_HOST, check_grants, check_step
+from sampan.builder.cache.space import NAMESPACE_ARGUMENT, get_cache_namespace
+from sampan.builder.entitlements import DEFAULT_ALLOWED, NETWORK_HOST, check_grants, check_step
 from sampan.builder.results import ImageState
 from sampan.engine.builds.buildkit.build_call import FrontendResult
 from sampan.engine.builds.buildkit.export.attestations import BuildFacts, parse_attested
@@ -58,7 +58,7 @@ class Bridge(Collaborator, kw_only=True):
     posted: PostedUploads
     worker: WorkerFacts
     make_methods: Callable[["Bridge", WorkerFacts, str], Mapping[str, Handler]]
-    allowed: frozenset[str] = ALLOWED
+    allowed: frozenset[str] = DEFAULT_ALLOWED
     running: RunningBuilds = field(default_factory=RunningBuilds)
     deferred: DeferredFailures = field(default_factory=DeferredFailures)
 
@@ -117,7 +117,7 @@ class Bridge(Collaborator, kw_only=True):
             else:
                 check_grants([NETWORK_HOST], self.allowed)
                 build.entitlements |= {NETWORK_HOST}
-        space = {f"{BUILD_ARG}{SPACE_ARGUMENT}": build.space} if build.space else {}
+        space = {f"{BUILD_ARG}{NAMESPACE_ARGUMENT}": build.space} if build.space else {}
         return {**attributes, **build.limits, **space}
 
     async def _solve_inputs(
@@ -142,7 +142,7 @@ class Bridge(Collaborator, kw_only=True):
         attested = parse_attested(strip_prefix(attributes, ATTEST))
         begun_ns = gotime.now_ns()
         async with self.running.below(build, inputs) as (reference, own):
-            own.space = get_cache_space(strip_prefix(attributes, BUILD_ARG))
+            own.space = get_cache_namespace(strip_prefix(attributes, BUILD_ARG))
             talking = FrontendConnection(
                 name, self.make_methods(self, self.worker, reference), own.returned
             )

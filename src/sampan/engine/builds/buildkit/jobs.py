@@ -15,7 +15,7 @@ from sampan.builder.build import Builder
 from sampan.builder.build_spec import BuildSpec
 from sampan.builder.cache.imports import ImportedCache
 from sampan.builder.cache.records import SolvedStep
-from sampan.builder.cache.space import SPACE_ARGUMENT
+from sampan.builder.cache.space import NAMESPACE_ARGUMENT
 from sampan.builder.files.context import ContextTree
 from sampan.builder.ops.tools import StepTools
 from sampan.builder.results import ImageState
@@ -76,7 +76,7 @@ class BuildJob(Collaborator, kw_only=True):
     ) -> tuple[StepTools, Solver]:
         """Return the tools and solver for non-Dockerfile steps; they close when the job ends."""
         spec = BuildSpec(
-            build_args={SPACE_ARGUMENT: self.call.space},
+            build_args={NAMESPACE_ARGUMENT: self.call.space},
             host=host,
             lent=self.lent,
             entitlements=self.call.entitlements,
@@ -84,7 +84,7 @@ class BuildJob(Collaborator, kw_only=True):
             keep=self.call.keep,
         )
         builder = self.make_builder(imports)
-        opened = builder.opened(spec, downloader=self.downloader, scratch=self.scratch)
+        opened = builder.open_solver(spec, downloader=self.downloader, scratch=self.scratch)
         return await self.stack.enter_async_context(opened)
 
     async def open_context(self, path: Path, dockerfile: str = "") -> tuple[ContextTree, str]:

@@ -46,7 +46,7 @@ def pack(tree: Path, folder: str, dockerfile: str, target: Path) -> list[str]:
     with tarfile.open(target, "w", format=tarfile.PAX_FORMAT) as out:
         for path in _walk(root, rules, dockerfile):
             name = path.relative_to(root).as_posix()
-            if name in always or not rules.excluded(name):
+            if name in always or not rules.is_excluded(name):
                 out.add(path, name, recursive=False, filter=_give_to_root)
                 if _is_lfs_pointer(path):
                     pointers.append(name)
@@ -77,7 +77,7 @@ def _walk(root: Path, rules: IgnoreRules, dockerfile: str) -> Iterator[Path]:
         for name in names.copy():
             path = Path(folder, name).relative_to(root).as_posix()
             is_needed = dockerfile.startswith(f"{path}/") or rules.can_include_below(path)
-            if rules.excluded(path) and not is_needed:
+            if rules.is_excluded(path) and not is_needed:
                 names.remove(name)
 
 

@@ -5,7 +5,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from sampan.builder.cache.space import SPACE_ARGUMENT
+from sampan.builder.cache.space import NAMESPACE_ARGUMENT
 from sampan.builder.entitlements import NotEntitled
 from sampan.engine.builds.buildkit.bridge import Bridge
 from sampan.engine.builds.buildkit.build_call import FrontendResult
@@ -40,8 +40,8 @@ def test_a_frontend_stays_in_the_cache_space_of_its_build(run):
         client.space = "alice"
         return client
 
-    solved = run(place, {f"build-arg:{SPACE_ARGUMENT}": "bob"})
-    assert solved.attributes[f"build-arg:{SPACE_ARGUMENT}"] == solved.call.space == "alice"
+    solved = run(place, {f"build-arg:{NAMESPACE_ARGUMENT}": "bob"})
+    assert solved.attributes[f"build-arg:{NAMESPACE_ARGUMENT}"] == solved.call.space == "alice"
 
 
 def test_a_frontend_gets_the_hosts_network_only_if_its_client_has_it(run):

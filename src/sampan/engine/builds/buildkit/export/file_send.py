@@ -9,7 +9,7 @@ from collections.abc import AsyncIterator, Hashable, Iterator
 
 import msgspec
 
-from sampan.builder.files.trees import FileTree, PieceReader, walk
+from sampan.builder.files.trees import ChunkStreamReader, FileTree, walk
 from sampan.errors import Unsupported
 from sampan.lib.concurrency.thread_streams import BlockingSink
 from sampan.lib.concurrency.workers import Workers
@@ -80,7 +80,7 @@ def write_tar(tree: FileTree, latest_ns: int | None, out: BlockingSink) -> None:
     writer = TarWriter(out)
     for entry in _list_entries(tree, latest_ns):
         in_seconds = entry.mtime_ns // NANOS * NANOS
-        data = PieceReader(tree.data(entry)) if entry.kind is TarKind.REGULAR else None
+        data = ChunkStreamReader(tree.data(entry)) if entry.kind is TarKind.REGULAR else None
         writer.add(msgspec.structs.replace(entry, mtime_ns=in_seconds), data)
     writer.finish()
 

@@ -34,7 +34,7 @@ class FilesExporter(Collaborator, kw_only=True):
     workers: Workers
 
     async def send(self, call: ExportCall) -> None:
-        """Send the result's files to the client. Raises FileTwice, and the client's failure."""
+        """Send the result's files to the client. Raises DuplicateFile, and the client's failure."""
         caller = await self.sessions.get(call.session)
         epoch_ns = call.result.epoch_ns
         async with AsyncExitStack() as stack:

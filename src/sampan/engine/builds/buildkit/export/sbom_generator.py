@@ -98,8 +98,8 @@ async def _run(
         raise BadScan(attested.generator, "it has no command")
     inputs = (ImageState(generator), ImageState(image))
     async with (
-        parts.step_mounts.prepared(_MOUNTS, inputs) as ready,
-        parts.workspaces.writable(ImageState(generator), runs=True) as work,
+        parts.step_mounts.prepare(_MOUNTS, inputs) as ready,
+        parts.workspaces.writable(ImageState(generator), as_rootfs=True) as work,
     ):
         await parts.workers.run(make_mount_points, work, ready.mounts)
         step = ExecStep(

@@ -24,7 +24,7 @@ from sampan.builder.graph import Vertex
 from sampan.builder.llb.lower import LlbLowering
 from sampan.builder.ops.source import BuildContext
 from sampan.builder.results import ImageState, require_state
-from sampan.builder.solver import solve_side_by_side
+from sampan.builder.solver import solve_concurrently
 from sampan.engine.builds.buildkit.build_call import BuildCall, FrontendResult
 from sampan.engine.builds.buildkit.failures import list_source_details, make_failure, word_failure
 from sampan.engine.builds.buildkit.jobs import BuildJob, BuildJobs
@@ -56,10 +56,10 @@ async def solve_definition(
             contexts = partial(_make_context, _make_files(job, definition))
             parts, solver = await job.open_steps(call.host, await job.import_caches(call.imports))
             images = job.make_builder().base_images
-            lowering = LlbLowering(parts=parts, images=images, contexts=contexts)
+            lowering = LlbLowering(tools=parts, images=images, contexts=contexts)
             last = lowering.lower(definition)
-            result = await solve_side_by_side(solver, last, call.vertices, failed)
-            state = await parts.workers.run(lowering.as_image, require_state(result))
+            result = await solve_concurrently(solver, last, call.vertices, failed)
+            state = await parts.workers.run(lowering.ensure_image, require_state(result))
             return FrontendResult(state, steps=tuple(solver.steps), is_llb=True)
     except SampanError as error:
         call.vertices.fail(word_failure(error))

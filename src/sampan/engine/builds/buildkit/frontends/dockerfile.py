@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from sampan.builder.build_spec import BuildSpec, parse_epoch_ns
 from sampan.builder.cache.records import SolvedStep
-from sampan.builder.cache.space import get_cache_space
+from sampan.builder.cache.space import get_cache_namespace
 from sampan.builder.dockerfile.ignore import IgnoreRules
 from sampan.builder.dockerfile.source import SourceRange
 from sampan.builder.dockerfile.stages import Dockerfile, parse_dockerfile
@@ -21,8 +21,8 @@ from sampan.builder.dockerfile.syntax import find_syntax
 from sampan.builder.files.context import ContextTree, read_ignore_rules
 from sampan.builder.lower.scope import list_unused_arguments
 from sampan.builder.lower.stage import parse_environment
-from sampan.builder.named_contexts import Named, NamedFiles
-from sampan.builder.ops.source import BuildContext, GivenContext
+from sampan.builder.named_contexts import NamedContext, NamedFiles
+from sampan.builder.ops.source import BuildContext, LocalBuildContext
 from sampan.engine.builds.buildkit.build_call import BuildCall, FrontendResult, OtherFrontend
 from sampan.engine.builds.buildkit.export.attestations import BuildFacts
 from sampan.engine.builds.buildkit.failures import make_failure, make_source_detail, word_failure
@@ -74,7 +74,9 @@ async def build_dockerfile(
         call.vertices.explain = options.explain
         for name in options.unknown:
             call.vertices.warn(f"[Warning] the frontend attribute {name} has no effect here")
-        async with jobs.open(replace(call, space=get_cache_space(options.spec.build_args))) as job:
+        async with jobs.open(
+            replace(call, space=get_cache_namespace(options.spec.build_args))
+        ) as job:
             files = ClientFiles(job, options.sessions, options.shared_keys)
             run = job.builds.workers.run
             named = await run(resolve_named, {} if options.question else options.named, files)
@@ -98,7 +100,7 @@ async def build_dockerfile(
                     files, options.context_directory, ignore=ignore, only=only
                 )
             else:
-                context = GivenContext(tree.without(rules.excluded) if rules else tree)
+                context = LocalBuildContext(tree.without(rules.is_excluded) if rules else tree)
             spec = _make_spec(job, options, dockerfile, named, rules)
             return await _build_platforms(job, options, source, spec, context)
     except SampanError as error:
@@ -162,7 +164,7 @@ def _answer_question(
         description = describe_outline(parse_dockerfile(text), text, given, options.spec.target)
     else:
         description = describe_lint(
-            source.name, text, given, excluded=rules.certain, environment_of=find_environment
+            source.name, text, given, excluded=rules.lint_predicate, environment_of=find_environment
         )
     return FrontendResult(metadata=description)
 
@@ -173,7 +175,7 @@ def _parse(source: DockerfileText, target: str, vertices: Vertices) -> Dockerfil
         if not source.text:
             raise EmptyDockerfile(source.name)
         dockerfile = parse_dockerfile(source.text)
-        dockerfile.up_to(target)
+        dockerfile.resolve_target(target)
     except SampanError as error:
         raise _add_lines(error, source) from error
     text = source.text.encode("utf-8", "surrogateescape")
@@ -185,7 +187,7 @@ def _make_spec(
     job: BuildJob,
     options: FrontendOptions,
     dockerfile: Dockerfile,
-    named: Mapping[str, Named],
+    named: Mapping[str, NamedContext],
     rules: IgnoreRules,
 ) -> BuildSpec:
     """Return the build's spec; narrow named directories to the paths that the file uses."""
@@ -203,7 +205,7 @@ def _make_spec(
         named=named,
         lent=job.lent,
         entitlements=job.call.entitlements,
-        excluded=rules.certain,
+        excluded=rules.lint_predicate,
         inline_cache=any(export.kind == INLINE for export in job.call.exports),
         name=job.call.name,
         keep=job.call.keep,

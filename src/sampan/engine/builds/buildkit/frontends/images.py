@@ -73,7 +73,7 @@ async def run_frontend_image(
     image = await job.resolve_image(talking.name)
     _check_capabilities(talking.name, image, attributes, job.call)
     parts, _ = await job.open_steps(HostSettings(Memory=_MEMORY_BYTES))
-    async with parts.workspaces.writable(ImageState(image), runs=True) as work:
+    async with parts.workspaces.writable(ImageState(image), as_rootfs=True) as work:
         step = ExecStep(
             id=random_id(),
             rootfs=work.path,

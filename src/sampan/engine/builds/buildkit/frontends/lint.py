@@ -12,7 +12,7 @@ import msgspec
 
 from sampan.builder.dockerfile.bases import check_bases
 from sampan.builder.dockerfile.excerpt import render_excerpt
-from sampan.builder.dockerfile.lint import Linted, LintFailed, lint
+from sampan.builder.dockerfile.lint import LintFailed, LintResult, lint
 from sampan.builder.dockerfile.source import SourceRange
 from sampan.builder.dockerfile.stages import parse_dockerfile
 from sampan.builder.dockerfile.undefined import EnvironmentOf
@@ -42,7 +42,7 @@ def describe_lint(
     environment_of: EnvironmentOf | None = None,
 ) -> Mapping[str, bytes]:
     """Lint a Dockerfile and return the response metadata, which includes any error."""
-    linted = Linted((), is_error=False)
+    linted = LintResult((), is_error=False)
     failure = None
     try:
         file = parse_dockerfile(text)

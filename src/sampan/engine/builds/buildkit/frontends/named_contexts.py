@@ -16,8 +16,8 @@ from msgspec import field
 
 from sampan.builder.files.trees import FileTree
 from sampan.builder.git_url import parse_git_url
-from sampan.builder.llb.lower import RESULT
-from sampan.builder.named_contexts import ContextImage, Named, NamedFiles, NamedState
+from sampan.builder.llb.lower import RESULT_IMAGE_PREFIX
+from sampan.builder.named_contexts import ContextImage, NamedContext, NamedFiles, NamedState
 from sampan.builder.results import ImageState
 from sampan.engine.builds.buildkit.jobs import BuildJob
 from sampan.engine.builds.buildkit.session.client_files import ClientFiles, FetchedContext
@@ -32,7 +32,7 @@ _IMAGE = "docker-image://"
 _LOCAL = "local:"
 _INPUT = "input:"
 
-_RESULT = f"{_IMAGE}{RESULT}"
+_RESULT = f"{_IMAGE}{RESULT_IMAGE_PREFIX}"
 _FAILED = f"{_IMAGE}build-result.invalid/failed@"
 
 
@@ -87,9 +87,9 @@ class RemoteContext(Collaborator):
             return self._tree
 
 
-def resolve_named(named: Mapping[str, str], files: ClientFiles) -> dict[str, Named]:
+def resolve_named(named: Mapping[str, str], files: ClientFiles) -> dict[str, NamedContext]:
     """Resolve each `context:NAME` attribute. Blocks. Raises Unsupported, InvalidArgument."""
-    contexts: dict[str, Named] = {}
+    contexts: dict[str, NamedContext] = {}
     for name, value in named.items():
         if value.startswith(_IMAGE):
             contexts[name] = ContextImage(value.removeprefix(_IMAGE))

@@ -99,9 +99,9 @@ def describe_outline(
 
     The stages that the target depends on are included. Raises TargetNotFound.
     """
-    index = file.up_to(target)
+    index = file.resolve_target(target)
     bases = [stage.base.base for stage in file.stages]
-    stages = file.needed(index, bases)
+    stages = file.list_required_stages(index, bases)
     args = _Arguments(file, given)
     for stage in stages:
         args.use(stage)

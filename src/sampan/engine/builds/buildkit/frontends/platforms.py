@@ -14,7 +14,7 @@ import msgspec
 from msgspec.structs import replace
 
 from sampan.builder.build_spec import BuildSpec
-from sampan.builder.named_contexts import Named
+from sampan.builder.named_contexts import NamedContext
 from sampan.builder.results import ImageState
 from sampan.engine.builds.buildkit.frontends.named_contexts import define_state
 from sampan.oci import image_config
@@ -42,7 +42,7 @@ def split_by_platform(
         yield replace(spec, platform=platform, named=named, name=f"{spec.name} {platform}"), folder
 
 
-def _select_named(named: Mapping[str, Named], platform: Platform) -> dict[str, Named]:
+def _select_named(named: Mapping[str, NamedContext], platform: Platform) -> dict[str, NamedContext]:
     """Return the named contexts for one platform; `NAME::PLATFORM` overrides `NAME`."""
     selected = {name: context for name, context in named.items() if FOR_PLATFORM not in name}
     for name, context in named.items():

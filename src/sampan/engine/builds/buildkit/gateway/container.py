@@ -8,7 +8,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from sampan.builder.entitlements import check_step
-from sampan.builder.executor import ExecStep, HeldContainer, HeldProgram, OwnSettings
+from sampan.builder.executor import ContainerProcess, ExecStep, InteractiveContainer, StepOverrides
 from sampan.builder.llb.programs import is_insecure
 from sampan.builder.lower.stage import DEFAULT_PATH
 from sampan.builder.secrets import ClientSecrets
@@ -24,7 +24,7 @@ class ClientContainer(Struct, frozen=True):
     `roots` are the host paths of its mounts in request order, with None for a tmpfs.
     """
 
-    container: HeldContainer
+    container: InteractiveContainer
     step: ExecStep
     roots: Sequence[Path | None]
     lent: ClientSecrets
@@ -41,7 +41,7 @@ class ClientContainer(Struct, frozen=True):
             raise InvalidArgument(f"mountable {index} not found")
         return root_path
 
-    async def start(self, wanted: InitMessage) -> HeldProgram:
+    async def start(self, wanted: InitMessage) -> ContainerProcess:
         """Start a process in the container, with the requested secrets in its environment.
 
         Raises InvalidArgument if there is no command, NotEntitled, SecretMissing or LaunchFailed.
@@ -64,7 +64,7 @@ class ClientContainer(Struct, frozen=True):
             env={**defaults, **self.step.env, **env},
             cwd=meta.cwd or "/",
             user=meta.user,
-            own=replace(self.step.own or OwnSettings(), privileged=insecure),
+            own=replace(self.step.own or StepOverrides(), privileged=insecure),
             terminal=wanted.Tty,
         )
         return await self.container.start(step, stdin=0 in unpack_integers(wanted.Fds))

@@ -17,8 +17,8 @@ from typing import Any
 from msgspec.structs import replace
 
 from sampan.builder.entitlements import check_step
-from sampan.builder.executor import ExecStep, OwnSettings
-from sampan.builder.llb.programs import find_root, name_network, plan_mount, resolve_target
+from sampan.builder.executor import ExecStep, StepOverrides
+from sampan.builder.llb.programs import find_root, get_network_name, plan_mount, resolve_target
 from sampan.builder.ops.exec import make_mount_points
 from sampan.builder.ops.tools import StepTools
 from sampan.builder.results import ImageState, VertexResult, require_state
@@ -128,7 +128,7 @@ class ClientContainers(Collaborator, kw_only=True):
 
         Raises NotEntitled if the request needs the host network without that entitlement.
         """
-        network = name_network(request.Network)
+        network = get_network_name(request.Network)
         check_step(parts.entitlements, host_network=network == "host", insecure=False)
         root = find_root(request.Mounts)
         others = [mount for mount in request.Mounts if mount is not root]
@@ -141,8 +141,8 @@ class ClientContainers(Collaborator, kw_only=True):
             await find(other.resultID) if other.resultID else ImageState() for other in others
         ]
         async with (
-            parts.step_mounts.prepared(planned, (base, *inputs)) as ready,
-            parts.workspaces.writable(base, runs=True) as work,
+            parts.step_mounts.prepare(planned, (base, *inputs)) as ready,
+            parts.workspaces.writable(base, as_rootfs=True) as work,
         ):
             await parts.workers.run(make_mount_points, work, ready.mounts)
             hosts = tuple(f"{host.Host}:{host.IP}" for host in request.extraHosts)
@@ -156,7 +156,7 @@ class ClientContainers(Collaborator, kw_only=True):
                 mounts=tuple(ready.mounts),
                 network=network,
                 hostname=request.hostname or DEFAULT_HOSTNAME,
-                own=OwnSettings(extra_hosts=hosts, readonly_root=root.readonly),
+                own=StepOverrides(extra_hosts=hosts, readonly_root=root.readonly),
             )
             sources = {mount.target: mount.source for mount in ready.mounts}
             roots: list[Path | None] = [

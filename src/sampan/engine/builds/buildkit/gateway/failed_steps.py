@@ -13,9 +13,9 @@ import msgspec
 from msgspec import Struct
 
 from sampan.builder.dockerfile.run_mounts import MountKind, RunMount
-from sampan.builder.llb.programs import SHARING
+from sampan.builder.llb.programs import SHARING_MODES
 from sampan.builder.ops.exec import FailedStep, Program, RunFailed
-from sampan.builder.results import ImageState, LeftState, require_state
+from sampan.builder.results import FailedStepState, ImageState, require_state
 from sampan.engine.builds.builds import LEFT_LAYERS
 from sampan.lib.concurrency.workers import Workers
 from sampan.lib.ids import random_id
@@ -35,7 +35,7 @@ def find_left(error: BaseException) -> FailedStep | None:
     while pending:
         cause = pending.pop()
         if isinstance(cause, RunFailed):
-            return cause.left
+            return cause.failed_step
         if cause is not None and id(cause) not in seen:
             seen.add(id(cause))
             # Follow both: re-raising can overwrite either the cause or the context.
@@ -109,7 +109,7 @@ class LeftSteps:
         if not self._snapshots.exists(layer):
             self._keys.append(SnapshotKey(layer))
             self._snapshots.commit(snapshot.key, layer)
-        return LeftState(snapshot.base.image, layer)
+        return FailedStepState(snapshot.base.image, layer)
 
     async def aclose(self) -> None:
         """Remove all snapshots. Nothing may have them mounted any more."""
@@ -159,7 +159,7 @@ def _encode_mount(mount: RunMount, *, in_files: bool) -> dict[str, object]:
         case MountKind.BIND:
             return encoded
         case MountKind.CACHE:
-            sharing = SHARING.index(mount.sharing)
+            sharing = SHARING_MODES.index(mount.sharing)
             options = {"ID": mount.id, "sharing": sharing}
             return {**encoded, "mountType": MountType.CACHE, "cacheOpt": options}
         case MountKind.TMPFS:

@@ -15,7 +15,7 @@ from typing import TypeVar
 
 from msgspec import Struct
 
-from sampan.builder.executor import HeldProgram
+from sampan.builder.executor import ContainerProcess
 from sampan.builder.files.trees import FileTree
 from sampan.builder.llb.lower import parse_llb_platform
 from sampan.builder.progress import StepResult, StepStarted
@@ -261,7 +261,7 @@ class _BuildCalls(Struct, frozen=True):
     async def release_container(self, request: ReleaseContainerRequest) -> None:
         await self.containers.release(self.build, request.ContainerID)
 
-    async def start_program(self, wanted: InitMessage) -> HeldProgram:
+    async def start_program(self, wanted: InitMessage) -> ContainerProcess:
         return await self.containers.find(self.build, wanted.ContainerID).start(wanted)
 
     async def stat_in_container(self, request: StatFileRequest) -> Message:

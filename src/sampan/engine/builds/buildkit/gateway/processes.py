@@ -15,7 +15,7 @@ import signal
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 
-from sampan.builder.executor import HeldProgram
+from sampan.builder.executor import ContainerProcess
 from sampan.errors import AlreadyExists, InvalidArgument, NotFound, SampanError
 from sampan.lib.concurrency.cleanup import run_shielded
 from sampan.rpc.streams import GrpcStream
@@ -34,7 +34,7 @@ _WAITING = 16  # maximum queued stdin messages per process
 
 log = logging.getLogger(__name__)
 
-Start = Callable[[InitMessage], Awaitable[HeldProgram]]
+Start = Callable[[InitMessage], Awaitable[ContainerProcess]]
 
 
 class ExecProcesses:
@@ -111,7 +111,7 @@ class _Process:
         else:
             await self._input.put(message.File)
 
-    async def run(self, starting: Awaitable[HeldProgram], wanted: InitMessage) -> None:
+    async def run(self, starting: Awaitable[ContainerProcess], wanted: InitMessage) -> None:
         """Start the process, forward its output, and send its exit status or error."""
         open_fds = {1, 2} & set(unpack_integers(wanted.Fds))
         ended = ExitMessage()
@@ -135,7 +135,7 @@ class _Process:
         await self._send(ExecMessage(self._name, Exit=ended))
         await self._send(ExecMessage(self._name, Done=Empty()))
 
-    async def _follow(self, program: HeldProgram, open_fds: set[int]) -> int:
+    async def _follow(self, program: ContainerProcess, open_fds: set[int]) -> int:
         """Relay input, signals and output until the process exits, and return its exit code.
 
         Kills the process on cancellation or error.
@@ -159,7 +159,7 @@ class _Process:
                 await run_shielded(lambda: _kill(program), what="a program whose client has gone")
         return code
 
-    async def _feed(self, program: HeldProgram) -> None:
+    async def _feed(self, program: ContainerProcess) -> None:
         """Write the client's queued input to the process's stdin, until EOF."""
         while True:
             message = await self._input.get()
@@ -169,7 +169,7 @@ class _Process:
                 program.close_input()
                 return
 
-    async def _apply_orders(self, program: HeldProgram) -> None:
+    async def _apply_orders(self, program: ContainerProcess) -> None:
         """Apply the client's resize and signal requests until cancelled; failures are logged."""
         while True:
             order = await self._orders.get()
@@ -182,7 +182,7 @@ class _Process:
                 log.debug("order for a program of a client: %s", error)
 
 
-async def _kill(program: HeldProgram) -> None:
+async def _kill(program: ContainerProcess) -> None:
     with suppress(SampanError):  # it has just ended
         await program.kill(signal.SIGKILL)
 

@@ -137,10 +137,10 @@ class FetchedContext(Collaborator):
             choice = PathChoice(() if whole else self.only or (), list_ignore_patterns(self.ignore))
             title = "[internal] load build context"
             tree = await self.files.directory(title, self.directory, choice)
-            if rules and self.ignore not in tree.known:
+            if rules and self.ignore not in tree.memo:
                 # The client also sends excluded paths that are symlink targets.
-                tree.known[self.ignore] = tree.without(rules.excluded)
-            self._trees[whole] = tree.known[self.ignore] if rules else tree
+                tree.memo[self.ignore] = tree.without(rules.is_excluded)
+            self._trees[whole] = tree.memo[self.ignore] if rules else tree
         return self._trees[whole]
 
 

@@ -70,13 +70,13 @@ async def fetch(
             while await exchange.receive() is not None:
                 pass
         if copy is None:
-            return arrivals.tree()
+            return arrivals.build_tree()
         selection = msgspec.json.encode((sorted(only), list(without), list(within))).decode()
-        await copy.keep(selection, arrivals.found)
+        await copy.save(selection, arrivals.received)
         tree = copy.trees.get(selection)
         if tree is None:
-            tree = arrivals.tree()
-            if None not in arrivals.found.values():
+            tree = arrivals.build_tree()
+            if None not in arrivals.received.values():
                 copy.trees[selection] = tree
         return tree
     except BaseException:
